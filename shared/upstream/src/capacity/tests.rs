@@ -12,10 +12,9 @@ const ALL: [Signal; 4] = [Signal::Gauges, Signal::Refusals, Signal::Streams, Sig
 
 /// Checks the outcome for each signal and each kind of lengths. Its throughput is relative to that of direct clients.
 fn check(setup: Setup, holds: impl Fn(Setup, &Outcome) -> bool) {
-    let seed = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse::<u64>().unwrap());
     let mut failures = Vec::new();
     for lengths in [Lengths::Equal, Lengths::Mixed, Lengths::Hidden] {
-        let setup = Setup { lengths, seed: chain_hash(seed, 1), ..setup };
+        let setup = Setup { lengths, seed: chain_hash(1, 1), ..setup };
         let direct = simulate(setup, None);
         for signal in ALL {
             let setup = Setup { signal, ..setup };

@@ -202,7 +202,7 @@ impl Share {
             let Some(ask) = self.asks.pop_front() else { break };
             match ask.ticket {
                 Some(ticket) => {
-                    effects.push_back(Effect::Decide(ticket, self.decide(&ask, *is_admitted, now)))
+                    effects.push_back(Effect::Decide(ticket, self.decide(&ask, *is_admitted, now)));
                 }
                 None if *is_admitted => self.return_admission(ask.amount, now),
                 None => {}
