@@ -70,7 +70,9 @@ fn answer(request: Request<Bytes>, received: &Received) -> Response<Body> {
         "completions" if sent["prompt"].is_null() => COMPLETION.parse().unwrap(),
         "completions" => json!({"choices": [{"index": 0, "text": "hello", "finish_reason": "stop"}]}),
         "responses" => {
-            json!({"id": "resp_1", "object": "response", "status": "completed", "output": [], "usage": usage})
+            let content = json!([{"type": "output_text", "text": "hello"}]);
+            let output = json!([{"type": "message", "role": "assistant", "content": content}]);
+            json!({"id": "resp_1", "object": "response", "status": "completed", "output": output, "usage": usage})
         }
         "compact" => json!({"id": "resp_1", "object": "response.compaction", "output": [], "usage": usage}),
         "embeddings" => {
