@@ -58,7 +58,9 @@ impl ResponseQuery<'_> {
             self.stored().await.map_err(|_still_running| failure)?;
         }
         match self.lookup().delete(self.id).await {
-            Ok(()) | Err(LookupError::NotFound) => Ok(self.lookup().delete(&locator_id(self.id)).await?),
+            Ok(()) | Err(LookupError::NotFound | LookupError::Unreachable) => {
+                Ok(self.lookup().delete(&locator_id(self.id)).await?)
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -72,14 +74,17 @@ impl ResponseQuery<'_> {
             Ok(response) => {
                 matches!(action, BackgroundAction::Stream(_)) && background::is_background(response)
             }
-            Err(error) => *error == LookupError::NotFound,
+            Err(error) => matches!(error, LookupError::NotFound | LookupError::Unreachable),
         };
         if !needs_runner {
             return present(stored?, action);
         }
         let (runner, created) = match self.runner().await {
             Ok(located) => located,
-            Err(error) => return present(stored.map_err(|_absent| error)?, action),
+            Err(error) if stored == Err(LookupError::NotFound) && !self.lookup().is_deleted(self.id) => {
+                return Err(error.into());
+            }
+            Err(_) => return present(stored?, action),
         };
         let failure = match self.ask(&runner, action).await {
             Err(failure) if [Code::NotFound, Code::MeshUnreachable, RESTARTED].contains(&failure.code()) => {

@@ -124,10 +124,14 @@ impl<'a> Lookup<'a> {
     /// The record that was found for a response's id. The id of an item does not name its response.
     pub(crate) fn response(&self, id: &str) -> Result<Arc<StoreRecord>, LookupError> {
         let record = self.get(id).filter(|record| record.ids.first().is_some_and(|first| first == id));
-        record.cloned().ok_or_else(|| {
-            let is_deleted = self.store.deletions.lock().contains(&self.caller.owner(), id);
-            if is_deleted { LookupError::NotFound } else { self.missing() }
-        })
+        record
+            .cloned()
+            .ok_or_else(|| if self.is_deleted(id) { LookupError::NotFound } else { self.missing() })
+    }
+
+    /// Whether this edge remembers that the caller deleted a response.
+    pub(crate) fn is_deleted(&self, id: &str) -> bool {
+        self.store.deletions.lock().contains(&self.caller.owner(), id)
     }
 
     /// One of `ids` that belongs to someone else. Other edges are asked only about those that are not `certain`.
