@@ -13,7 +13,7 @@ const PREFILL_METRICS: [&str; 3] =
     ["vllm:prompt_tokens_total", "vllm:kv_cache_usage_perc", "vllm:gpu_cache_usage_perc"];
 const SLEEP_STATE: &str = "vllm:engine_sleep_state";
 
-/// What a server's recent metrics say about its engine.
+/// The activity of a server's engine, according to its recent metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EngineActivity {
     /// A checksum of the metrics that show work.

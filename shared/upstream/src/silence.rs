@@ -54,7 +54,7 @@ pub struct SilenceDetector {
     trials: u32,
 }
 
-/// What a new call should do about an upstream.
+/// The routing advice for a new call to an upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspicion {
     /// Use it as usual.
@@ -69,7 +69,7 @@ pub enum Suspicion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitOutcome {
     Answered,
-    /// Its client left, or a timeout expired.
+    /// The call's client disconnected, or a timeout expired.
     Abandoned,
     /// An error, which a server can send while its engine hangs.
     Failed,

@@ -59,7 +59,7 @@ pub struct Crowd {
     /// The same, of its calls that reach a model server.
     #[serde(default)]
     pub min_useful: Probability,
-    /// What must hold once the gateway has had time to learn the servers' capacity.
+    /// The expectations that hold once the gateway has had time to learn the servers' capacity.
     #[serde(default)]
     pub steady: Option<SteadyState>,
 }

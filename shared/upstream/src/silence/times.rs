@@ -24,7 +24,7 @@ const OUTPUT_TOKEN_MS: u64 = 50;
 const MAX_OUTPUT_MS: u64 = 30_000;
 const REASONING_MS: u64 = 120_000;
 
-/// What a call's request says about the time to its first content.
+/// The time to a call's first content, as estimated from its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallWork {
     pub(super) responds_early: bool,
