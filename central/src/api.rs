@@ -78,7 +78,8 @@ pub use mcp::{
 pub use me::{HeldRole, MeResponse};
 pub use objects::{ObjectChangeResponse, ObjectsResponse};
 pub use presets::{
-    KnownModelsResponse, PresetsResponse, ServerModel, ServerModelsRequest, ServerModelsResponse,
+    CatalogueEntriesResponse, KnownModelsResponse, PresetsResponse, ServerModel, ServerModelsRequest,
+    ServerModelsResponse,
 };
 pub use propagation::{PropagationResponse, PropagationRow};
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};

@@ -381,7 +381,11 @@ async fn egress_options(
     host: &Host,
 ) -> Result<egress::EgressOptions, CentralNodeError> {
     let tls = tls_with_cas(host, None).await?;
-    Ok(egress::EgressOptions { tls: Some(tls), ..egress::EgressOptions::new(credentials.identity().node) })
+    Ok(egress::EgressOptions {
+        tls: Some(tls),
+        via: egress::via_of_mesh(credentials),
+        ..egress::EgressOptions::new(credentials.identity().node)
+    })
 }
 
 /// Builds a TLS configuration that trusts the public CAs, those of the system, and those in a file.

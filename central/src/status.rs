@@ -473,6 +473,7 @@ pub(crate) fn scope(scope: &BudgetScope) -> String {
     match scope {
         BudgetScope::Tenant(tenant) => format!("tenant {tenant}"),
         BudgetScope::App(tenant, app) => format!("app {tenant}/{app}"),
+        BudgetScope::KeyModel(base::Only((key, model))) => format!("model {model} of key {key}"),
         BudgetScope::Key(key) => format!("key {key}"),
         BudgetScope::Scenario(tenant, scenario) => format!("scenario {tenant}/{scenario}"),
         BudgetScope::Model(Some(tenant), model) => format!("model {model} of tenant {tenant}"),

@@ -1,25 +1,29 @@
 #!/usr/bin/env python3
 """Gathers the model catalogue, central/core/src/model_facts/models.tsv, from public catalogues.
 
-Prices come from LiteLLM's cost map, or else from genai-prices. models.dev adds names and limits.
+Prices come from LiteLLM's cost map, or else from genai-prices, which also has announced changes. Where the two
+differ, the script stops until catalogue-choices.tsv says which counts. models.dev adds names and limits, and so does
+the previous catalogue.
 `portolan models prices import` converts the rates: a model with a charge that a price cannot express is left out.
 """
 
 import argparse
 import datetime
 import json
+import math
 import re
 import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 Json = dict[str, Any]
 
 OUTPUT = Path(__file__).resolve().parents[2] / "central/core/src/model_facts/models.tsv"
+CHOICES = Path(__file__).with_name("catalogue-choices.tsv")
 CREDIT = "LiteLLM's cost map (Berri AI), genai-prices (Pydantic) and models.dev, each under the MIT licence"
 
 # Each service's providers in LiteLLM, and its names in genai-prices and models.dev.
@@ -53,7 +57,7 @@ SERVICES = {
 LISTED_BY_GENAI = {"openrouter", "zhipu"}
 # The forms of real model names. The catalogues also have entries for sizes, regions and commitments.
 NAMES = {
-    "openai": r"(?!ft:|container)[^/]+",
+    "openai": r"(?!container)[^/]+",
     "xai": r"[^/]+",
     "azure": r"((eu|us)/)?(?!claude|container)[^/]+",
     "bedrock": r"[^/]+",
@@ -63,6 +67,10 @@ NAMES = {
     "openrouter": r".+/.+(?<!:batch)",
 }
 CHAT_ONLY = {"anthropic", "bedrock", "vertex", "vertex-anthropic"}
+# The embedding models whose requests the gateway writes for Bedrock.
+BEDROCK_EMBEDDINGS = r"(\w+\.)?(amazon\.titan-embed-(g1-)?text|cohere\.embed).*"
+# The text rates in a price, with their names in genai-prices.
+TEXT_RATES = {"input": "input_mtok", "cached_input": "cache_read_mtok", "output": "output_mtok"}
 SURCHARGES = ("regional_processing_uplift_multiplier_eu", "regional_endpoint_uplift_multiplier")
 OPERATIONS = {
     "chat": "chat",
@@ -99,6 +107,10 @@ class Model:
     output_cap: int | None = None
     audio_tokens_per_s: int | None = None
     price: Any = None
+
+
+def read_rows(path: Path) -> list[list[str]]:
+    return [line.split("\t") for line in path.read_text().splitlines() if not line.startswith("#")]
 
 
 def token_costs(model: Model) -> Json:
@@ -158,6 +170,13 @@ def candidates(service: str, litellm: Json, genai: list[Json], models_dev: Json,
             if not model.context or limit.get("input") == model.context:
                 model.context = limit.get("context")
             model.output_cap = model.output_cap or limit.get("output")
+    for row in read_rows(OUTPUT):
+        for name in row[1].split() if row[0] == service else []:
+            model = models.setdefault(name, Model(service, name))
+            context, cap = (int(number) if number else None for number in row[5:7])
+            # Only models.dev tells the context from the limit of the input.
+            model.context = (model.context or context) if models_dev else (context or model.context)
+            model.output_cap = model.output_cap or cap
     for model in models.values():
         if not model.entry and "embed" in model.name:
             model.operations = "embeddings"
@@ -165,7 +184,9 @@ def candidates(service: str, litellm: Json, genai: list[Json], models_dev: Json,
         model
         for name, model in sorted(models.items())
         if re.fullmatch(r"[A-Za-z0-9][\w.:/@+-]{0,99}", name) and re.fullmatch(NAMES.get(service, ".+"), name)
-        if model.operations == "chat" or (model.operations and service not in CHAT_ONLY)
+        if model.operations == "chat"
+        or (model.operations and service not in CHAT_ONLY)
+        or re.fullmatch(BEDROCK_EMBEDDINGS, name)
         if service != "gemini" or model.operations in ("chat", "embeddings")
     ]
 
@@ -191,6 +212,62 @@ def add_prices(portolan: str, models: list[Model], source: Path, providers: list
         model.price = row["set"].get("price")
         if "cannot express" in (row["problem"] or ""):
             print(f"{model.service}/{model.name}: {row['problem'].split(';')[0]}", file=sys.stderr)
+
+
+def text_rates(price: Json | list[Json]) -> dict[str, float]:
+    """The rates of today, outside the hours of a discount."""
+    version = price[0] if isinstance(price, list) else price
+    return {name: float(version[name]) for name in TEXT_RATES if float(version.get(name, 0))}
+
+
+def agree(one: dict[str, float], other: dict[str, float]) -> bool:
+    return all(math.isclose(one[name], other[name], rel_tol=0.01) for name in one.keys() & other.keys())
+
+
+def reconcile(portolan: str, models: list[Model], genai: list[Json], source: Path) -> list[str]:
+    """Takes the dated changes that LiteLLM lacks. Returns the other differences that no row of CHOICES decides."""
+    entries = {(provider["id"], one["id"]): one for provider in genai for one in provider["models"]}
+    ours = [one for one in models if one.entry and one.price and one.operations in ("chat", "embeddings")]
+    ours = [one for one in ours if (SERVICES[one.service][1], one.name) in entries]
+    theirs = [replace(one, price=None) for one in ours]
+    add_prices(portolan, theirs, source, [SERVICES[one.service][1] for one in theirs])
+    choices = {tuple(row[:3]): row[3] for row in read_rows(CHOICES)}
+    undecided = []
+    for own, other in zip(ours, theirs, strict=True):
+        if not other.price:
+            continue
+        rates = text_rates(own.price), text_rates(other.price)
+        history = entries[SERVICES[own.service][1], own.name]["prices"]
+        former = [base_rates(one["prices"]) for one in history[:-1]] if isinstance(history, list) else []
+        row = (
+            f"{own.service}/{own.name}",
+            *(" ".join(f"{one.get(name, 0):g}" for name in TEXT_RATES) for one in rates),
+        )
+        if agree(*rates):
+            if isinstance(other.price, list) and isinstance(own.price, dict):
+                own.price = [own.price, *other.price[1:]]
+        elif choices.get(row) == "genai-prices" or (row not in choices and any(agree(rates[0], one) for one in former)):
+            own.price = other.price
+        elif choices.get(row) != "litellm":
+            undecided.append("\t".join(row))
+    return undecided
+
+
+def base_rates(prices: Json) -> dict[str, float]:
+    """The text rates of a price in genai-prices."""
+    listed = {name: prices[theirs] for name, theirs in TEXT_RATES.items() if theirs in prices}
+    return {name: rate["base"] if isinstance(rate, dict) else rate for name, rate in listed.items()}
+
+
+def altered_rates(model: Model) -> list[str]:
+    """The text rates that the conversion has changed."""
+    fields = {"input": INPUT, "cached_input": "cache_read_input_token_cost", "output": OUTPUT_RATE}
+    costs = token_costs(model)
+    return [
+        f"{model.service}/{model.name}: {name} is {rate:g}, and {costs[fields[name]] * 1e6:g} in LiteLLM"
+        for name, rate in text_rates(model.price or {}).items()
+        if fields[name] in costs and not math.isclose(rate, costs[fields[name]] * 1e6, rel_tol=1e-6)
+    ]
 
 
 def add_limits(models: list[Model]) -> None:
@@ -230,11 +307,12 @@ def main() -> None:
     parser.add_argument("portolan", help="the executable")
     parser.add_argument("litellm", type=Path, help="LiteLLM's model_prices_and_context_window.json")
     parser.add_argument("genai", type=Path, help="data.json of genai-prices, version 2")
-    parser.add_argument("models_dev", type=Path, help="api.json of models.dev")
+    parser.add_argument("models_dev", type=Path, nargs="?", help="api.json of models.dev")
     parser.add_argument("--versions", required=True, help="the versions or dates of the three files")
     args = parser.parse_args()
     today = datetime.datetime.now(datetime.UTC).date().isoformat()
-    litellm, genai, dev = (json.loads(path.read_text()) for path in (args.litellm, args.genai, args.models_dev))
+    litellm, genai = (json.loads(path.read_text()) for path in (args.litellm, args.genai))
+    dev = json.loads(args.models_dev.read_text()) if args.models_dev else {}
     # Providers often serve a model for months after its announced end.
     ended = (datetime.date.fromisoformat(today) - datetime.timedelta(days=90)).isoformat()
     models = [model for service in SERVICES for model in candidates(service, litellm, genai, dev, ended)]
@@ -243,6 +321,11 @@ def main() -> None:
         source = Path(directory, "costs.json")
         source.write_text(json.dumps(costs))
         add_prices(args.portolan, models, source, [f"of-{one.service}" for one in models], "--allow-zero")
+    problems = [problem for one in models for problem in altered_rates(one)]
+    if undecided := reconcile(args.portolan, models, genai, args.genai):
+        problems += [f"The sources differ. Add these rows to {CHOICES.name}, each with its choice:", *undecided]
+    if problems:
+        sys.exit("\n".join(problems))
     rest = [one for one in models if not one.entry and not one.price and SERVICES[one.service][1]]
     add_prices(args.portolan, rest, args.genai, [SERVICES[one.service][1] for one in rest])
     add_limits(models)

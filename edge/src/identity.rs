@@ -221,7 +221,7 @@ impl Caller {
         let configured = Some(&catalog.routes).filter(|routes| !routes.is_empty())?;
         let route = configured.get(self.find_route(routes.resolve(model))?.name())?;
         // A private route may have the name of the model that another tenant calls.
-        catalog.offers_route(route, Some(&self.principal().tenant)).then_some(route)
+        routes.has_route(&route.name).then_some(route)
     }
 
     /// The owner of the objects that the caller stores and may use, in every API.

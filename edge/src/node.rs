@@ -191,7 +191,8 @@ impl BoundEdge {
         let snapshots = SnapshotStore::new(identity.region.clone());
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
         let options = control_options(&config, bound, &metrics, drain);
-        let serving = egress_options(&host, &config, &identity, &metrics).await?;
+        let mut serving = egress_options(&host, &config, &identity, &metrics).await?;
+        serving.via = egress::via_of_mesh(&credentials);
 
         let serving = EgressOptions { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
         let links = mesh::PeerLinks::new(endpoint.clone());

@@ -182,21 +182,20 @@ impl ConfigSnapshot {
         };
         let old = &self.catalog;
         let new = &next.catalog;
-        if old.has_same_serving(new) {
+        // A tenant's substitute may be a wildcard's model that nothing else names.
+        let tenants = old.tenants.diff(&new.tenants).filter_map(|tenant| tenant.new);
+        let is_compiled = tenants
+            .flat_map(|tenant| tenant.policy.substitutes.values())
+            .flat_map(|with| &with.models)
+            .all(|name| new.groups.contains_key(name) || self.all_routes().model(name.as_str()).is_some());
+        if old.has_same_serving(new) && is_compiled {
             next.views.update_tenants(old, new);
         } else {
             let models = new.models.values().map(|model| (model.name.clone(), model.limits));
-            let mut own: BTreeMap<_, _> = LookupMap::clone(&self.model_limiters).into_iter().collect();
-            own.retain(|name, _limiter| {
-                old.models.get(name).and_then(|model| old.limiting_wildcard(model)).is_none()
-            });
-            let mut limiters: BTreeMap<ModelName, SharedLimiter> = carry_over(models, &own, now);
+            let own: BTreeMap<_, _> = LookupMap::clone(&self.model_limiters).into_iter().collect();
+            let limiters: BTreeMap<ModelName, SharedLimiter> = carry_over(models, &own, now);
             for (model, limiter) in &limiters {
                 limiter.lock().subject.get_or_insert_with(|| format!("model/{model}").into());
-            }
-            for model in new.models.values() {
-                let shared = new.limiting_wildcard(model).and_then(|of| limiters.get(&of.name)).cloned();
-                limiters.extend(shared.map(|limiter| (model.name.clone(), limiter)));
             }
             next.model_limiters = Arc::new(limiters.into_iter().collect());
             next.views = self.views.with_routes(new, RouteTable::compile(new, home));
@@ -210,6 +209,7 @@ impl ConfigSnapshot {
             matches!(
                 budget.scope,
                 BudgetScope::Model(..)
+                    | BudgetScope::KeyModel(_)
                     | BudgetScope::Provider(_)
                     | BudgetScope::Overhead(_)
                     | BudgetScope::Shadow(_)
@@ -217,7 +217,7 @@ impl ConfigSnapshot {
         };
         let changed =
             || old.budgets.diff(&new.budgets).flat_map(|budget| budget.old.into_iter().chain(budget.new));
-        if old.groups != new.groups || old.models != new.models || changed().any(is_of_models) {
+        if old.groups != new.groups || changed().any(is_of_models) {
             next.model_budgets = Arc::new(ModelBudgets::compile(new));
         }
         next

@@ -8,11 +8,11 @@ mod hosting;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use base::{Price, PriceVersion, ServiceTier, Tokens};
+use base::{NanoUsd, Price, PriceVersion, Rates, ServiceTier, Tokens};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use wire::catalog::policy::listing::ModelFacts;
-use wire::catalog::{AudioBounds, Operation};
+use wire::catalog::policy::listing::{ModelFacts, fine_tune_base};
+use wire::catalog::{AudioBounds, Model, Operation};
 
 use crate::yaml::{self, prices};
 pub use hosting::{is_hosted_only, is_private_host};
@@ -28,6 +28,9 @@ pub const LATEST: &str = "latest";
 
 /// The bit rate that bounds the duration of compressed audio: the usual one of Opus speech.
 pub const LEAST_KBPS: u32 = 16;
+
+/// $75 per million tokens.
+const MAX_ORDINARY_OUTPUT: NanoUsd = NanoUsd(75_000_000_000);
 
 const SELF_HOSTED_PRESETS: [&str; 5] = ["vllm", "sglang", "llama.cpp", "ollama", "tgi"];
 
@@ -183,7 +186,18 @@ impl Service {
 
     /// The facts of a model that is called at `host`.
     pub(crate) fn facts(&self, name: &str, host: &str) -> Option<ModelFacts> {
-        self.entry(name, host).map(|(facts, _capabilities)| facts)
+        self.entry(fine_tune_base(name).unwrap_or(name), host).map(|(facts, _capabilities)| facts)
+    }
+
+    /// The standard rates of its dearest current chat model, apart from the few that cost a multiple of the others.
+    pub(crate) fn dearest_ordinary_price(&self, host: &str) -> Option<Price> {
+        let all = self.names().filter_map(|name| self.facts(name, host));
+        let chat = all.filter(|facts| facts.is_current && facts.operations.contains(&Operation::Chat));
+        let rates = chat.flat_map(|facts| facts.price.versions).map(|version| version.rates);
+        let Rates { input, cached_input, cache_write, output, .. } = rates
+            .filter(|rates| rates.output <= MAX_ORDINARY_OUTPUT)
+            .max_by_key(|rates| (rates.output, rates.input))?;
+        Some(Price::flat(Rates { input, cached_input, cache_write, output, ..Rates::default() }))
     }
 
     fn entry(&self, name: &str, host: &str) -> Option<(ModelFacts, &'static str)> {
@@ -212,6 +226,16 @@ impl Service {
         };
         Some((facts, capabilities))
     }
+}
+
+/// The entries that price a provider's model; `None` if its price is typed. A single model has at most one, named `*`.
+#[must_use]
+pub fn stored_entries(model: &Model) -> Option<Vec<KnownModel>> {
+    let stored = model.stored_facts();
+    let is_typed = model.price.is_some() && stored.is_none_or(|stored| !stored.fills("price"));
+    let entries = stored.into_iter().flat_map(|stored| &stored.models);
+    (model.provider.is_some() && model.policy.is_inference() && !is_typed)
+        .then(|| entries.map(|(name, facts)| known(name, &(facts.clone(), ""))).collect())
 }
 
 fn known(name: &str, (facts, capabilities): &(ModelFacts, &str)) -> KnownModel {

@@ -52,6 +52,7 @@ pub fn name_of(id: &ObjectId) -> String {
 /// An object in the file format, as far as a caller with `reach` may see it.
 #[must_use]
 pub fn export(catalog: &Catalog, reach: &Reach, id: &ObjectId) -> Option<Value> {
+    let catalog = &crate::plan::with_copy(catalog, id);
     let object = catalog.object(id).filter(|object| !accounts::is_limit(object))?;
     Some(yaml::export_item(catalog, &access::shown(reach, catalog, object)?))
 }

@@ -10,6 +10,7 @@ mod guards;
 mod holds;
 mod liveness;
 mod mistakes;
+mod names;
 mod owners;
 mod rules;
 mod shadow;
@@ -31,6 +32,8 @@ use crate::rollouts;
 use crate::yaml::{ParsedConfig, PlainCredential, accounts, defaults, export_object};
 pub use compare::CatalogDiff;
 pub(crate) use content::deleted_log;
+pub use facts::stored_copies;
+pub(crate) use facts::with_copy;
 
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
 const MAX_DETAILED_STEPS: usize = 10_000;
@@ -47,7 +50,7 @@ pub struct ChangePlan {
     pub steps: Vec<PlanStep>,
     /// Credentials that would be set or replaced.
     pub credentials: Vec<CredentialId>,
-    /// The rollouts because of which the mesh routes otherwise than the files say. A plan without steps also names the
+    /// The model names that move, and the rollouts because of which the mesh routes otherwise than the files say. A plan without steps also names the
     /// settings that keep requests from a destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -149,6 +152,9 @@ pub fn resolve(
         credentials: credentials.iter().map(|credential| credential.of.clone()).collect(),
         notes: if faults.is_empty() { rollouts::catalog::notes(current, &next) } else { Vec::new() },
     };
+    if faults.is_empty() {
+        plan.notes.extend(names::notes(current, &next));
+    }
     if (has_models || changes.is_empty()) && faults.is_empty() {
         plan.notes.extend(facts::newer_note(&next, context.level));
     }
@@ -198,6 +204,7 @@ fn merged(current: &Catalog, parsed: &mut ParsedConfig, prune: bool, context: &P
         next.apply(Change::Put(object));
     }
     facts::fill(&mut next, current, parsed, context);
+    names::keep(&mut next, current, context.level);
     next.keep_placed(current);
     rollouts::catalog::carry_over(&mut next, current, |_all| true);
     crate::verification::keep_results(&mut next, current);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{Name, Role};
+use base::{ModelName, Name, Role};
 use central_core::ReplicatedState;
 use central_core::access::Permission::Administer;
 use central_core::audit::{AuditCategory, AuditEvent, AuditResult};
@@ -16,6 +16,7 @@ use futures_util::StreamExt as _;
 use http::StatusCode;
 use wire::capture::{CaptureCommand, CaptureReply, CaptureSpec, MAX_DURATION_S, MAX_EXCHANGES};
 use wire::catalog::Catalog;
+use wire::catalog::names::ModelNames;
 use wire::exchange;
 
 use super::http::error::AdminError;
@@ -67,21 +68,29 @@ pub(super) fn routes(routes: &mut Routes) {
         .describe("delete_capture", "Stops a capture, and deletes its exchanges.");
 }
 
+/// The name by which serving nodes know a wildcard's model; `None` for a configured one.
+fn name_in_calls(catalog: &Catalog, name: &ModelName) -> Option<ModelName> {
+    let names = ModelNames::of(catalog);
+    let (of, upstream) = names.locate(name.as_str()).filter(|_found| !catalog.models.contains_key(name))?;
+    let refined = names.refinements(of, &upstream).next().map(|model| model.name.clone());
+    refined.or_else(|| of.spellings(&upstream).next())
+}
+
 async fn start(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     JsonBody(request): JsonBody<api::StartCaptureRequest>,
 ) -> ApiResult<api::CaptureResponse> {
     admin.consensus.read_index().await?;
-    check(&request, &admin.consensus.read(ReplicatedState::shared_catalog))
-        .map_err(AdminError::unprocessable)?;
+    let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+    check(&request, &catalog).map_err(AdminError::unprocessable)?;
     let _permit = admin.begin_fan_out("a capture")?;
     let id = format!("cap-{:012x}", admin.host.random_u64() >> 16);
     let spec = CaptureSpec {
         id: id.parse().map_err(|error: base::IdError| AdminError::internal(error.to_string()))?,
         tenant: request.tenant,
         key: request.key,
-        model: request.model,
+        model: request.model.map(|name| name_in_calls(&catalog, &name).unwrap_or(name)),
         started: admin.host.wall(),
         duration_s: request.duration_s.unwrap_or(DEFAULT_DURATION_S),
         max_exchanges: request.max_exchanges.unwrap_or(DEFAULT_EXCHANGES),
@@ -109,7 +118,7 @@ fn check(request: &api::StartCaptureRequest, catalog: &Catalog) -> Result<(), St
         "tenant: no tenant has that name; `portolan config show tenants` lists them".to_owned()
     } else if !key.as_ref().is_none_or(is_own_key) {
         "key: the tenant has no key of that name; `portolan keys list` lists them".to_owned()
-    } else if model.as_ref().is_some_and(|name| catalog.models.get(name).is_none()) {
+    } else if model.as_ref().is_some_and(|name| catalog.find_model(name.as_str()).is_none()) {
         "model: no model has that name; give a model, not a route or a group".to_owned()
     } else if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES {
         format!("reason: must have 1 to {MAX_REASON_BYTES} bytes")

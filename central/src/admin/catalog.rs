@@ -417,6 +417,15 @@ fn check_rollback(
 ) -> Result<bool, AdminError> {
     // Placed replicas and budget ids are not in the files.
     let differs = |change: &Change| match change {
+        // Nor are the catalogue's entries, which a rollback does restore.
+        Change::Put(CatalogObject::Model(model))
+            if current
+                .models
+                .get(&model.name)
+                .is_some_and(|now| now.stored_facts() != model.stored_facts()) =>
+        {
+            true
+        }
         Change::Put(object) => current
             .object(&object.id())
             .is_none_or(|now| yaml::export_object(&now) != yaml::export_object(object)),

@@ -99,7 +99,9 @@ fn filter(admin: &AdminState, pairs: &[(String, String)]) -> Result<LiveFilter, 
         }
     }
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
-    if let Some(model) = filter.model.as_ref().filter(|name| !catalog.models.contains_key(name.as_str())) {
+    let is_counted =
+        |name: &ModelName| catalog.models.contains_key(name) || catalog.wildcard_targets().contains(name);
+    if let Some(model) = filter.model.as_ref().filter(|name| !is_counted(name)) {
         let message = format!("no model is named {model}; for a route or a group, name one of its models");
         return Err(AdminError::not_found(message));
     }

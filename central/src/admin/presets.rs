@@ -32,6 +32,10 @@ pub(super) fn routes(routes: &mut Routes) {
         "list_known_models",
         "Lists a preset's models in the model catalogue, with prices and limits.",
     );
+    routes.get("/v1/catalogue-entries", stored_entries, Permission::ReadMesh).describe(
+        "list_catalogue_entries",
+        "Lists the catalogue's entries that the mesh's models have stored.",
+    );
     routes.post("/v1/server-models", server_models, Permission::Administer).describe(
         "list_server_models",
         "Asks an OpenAI-compatible server for its models, from this central node.",
@@ -69,6 +73,18 @@ async fn known_models(
     let date = model_facts::date().to_owned();
     let credit = model_facts::credit().to_owned();
     Ok(Json(api::KnownModelsResponse { date, credit, models }))
+}
+
+async fn stored_entries(State(admin): SharedState) -> ApiResult<api::CatalogueEntriesResponse> {
+    let catalog = admin.current().await?;
+    let list = move || {
+        catalog
+            .models
+            .values()
+            .filter_map(|model| Some((model.name.to_string(), model_facts::stored_entries(model)?)))
+            .collect()
+    };
+    Ok(Json(api::CatalogueEntriesResponse { models: admin.compute(list).await? }))
 }
 
 async fn server_models(

@@ -8,13 +8,14 @@ use central_core::access::Permission;
 use central_core::rollouts::{
     RolloutChange, RolloutCommand, RolloutPhase, RolloutRecord, RolloutSpec, catalog, percent,
 };
-use central_core::{Command, CommandRejection, CommandReply, ReplicatedState};
+use central_core::{CatalogChange, Command, CommandRejection, CommandReply, ReplicatedState};
 use wire::catalog::rollout::{CheckSettings, FULL_SHARE, RolloutCheck};
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, OptionalJsonBody, PathParams};
 use super::http::routes::Routes;
 use super::members::audit;
+use super::propose::ChangeStep;
 use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api::{self, RolloutStatus};
 use crate::rollouts::{Verdict, findings, hold_reason, verdict};
@@ -75,6 +76,7 @@ async fn start(
     let name = request.name.clone();
     let starting = async {
         let spec = spec_of(request, admin.host.random_u64()).map_err(AdminError::unprocessable)?;
+        admin.store_rollout_models(&by, &spec).await?;
         admin.commit_rollout(RolloutCommand::Start { spec, by: by.name.clone() }).await
     };
     let done = starting.await;
@@ -149,6 +151,29 @@ async fn abort(
 }
 
 impl AdminState {
+    /// Stores the baseline and the canary, if only a wildcard serves them and the rollout can then start.
+    async fn store_rollout_models(&self, by: &Actor, spec: &RolloutSpec) -> Result<(), AdminError> {
+        let storing = self.commit_change(by, |current| async move {
+            let changes = central_core::plan::stored_copies(&current, &[&spec.baseline, &spec.canary]);
+            if changes.is_empty() {
+                return Ok(ChangeStep::Unchanged(String::new()));
+            }
+            if let Some(why) = catalog::start_error(&central_core::keys::applied(&current, &changes), spec) {
+                return Err(AdminError::conflict(why));
+            }
+            let note = format!("store the models of rollout {}", spec.name);
+            let change = CatalogChange {
+                base: current.epoch,
+                changes,
+                credentials: Vec::new(),
+                by: by.name.clone(),
+                note,
+            };
+            Ok(ChangeStep::Propose(Command::ChangeCatalog(change), String::new()))
+        });
+        storing.await.map(drop)
+    }
+
     async fn change_rollout(
         &self,
         by: &Actor,

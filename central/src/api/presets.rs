@@ -30,6 +30,13 @@ pub struct KnownModelsResponse {
     pub models: Vec<KnownModel>,
 }
 
+/// Response of `GET /v1/catalogue-entries`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct CatalogueEntriesResponse {
+    /// The entries of each provider's model whose price is not typed. A single model has at most one, named `*`.
+    pub models: BTreeMap<String, Vec<KnownModel>>,
+}
+
 /// Body of `POST /v1/server-models`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]

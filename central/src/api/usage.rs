@@ -140,8 +140,14 @@ pub struct ReceiptRow {
     pub values: BTreeMap<Dimension, Option<String>>,
     /// Number of upstream attempts.
     pub attempts: u16,
-    /// Whether the token counts are estimates, because the upstream reported none or only some.
+    /// Whether the cost is an estimate or unknown: the upstream reported no usage or only a part, or `unpriced` is set.
     pub estimated: bool,
+    /// Whether the model had no price. The cost is then by its provider's price for unlisted models, or zero.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unpriced: bool,
+    /// Input tokens of images, video and cached audio, by their names in a price.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub media: BTreeMap<String, u32>,
     /// Input tokens, cached ones included.
     pub input: Tokens,
     /// Input tokens read from the upstream's cache.
@@ -203,7 +209,11 @@ impl ReceiptRow {
         ];
         let timeless = Dimension::ALL.iter().filter(|one| !one.is_time() && !own_fields.contains(one));
         let value = |one| Some(dimensions.text(one)).filter(|text| !text.is_empty()).map(str::to_owned);
-        let ReceiptRouting { rule, rollout, saved, tool, prompt_cache_saved, attributes } = receipt.routing.0;
+        let tags = receipt.tags().to_vec();
+        let estimated = receipt.has_estimated_cost();
+        let media = receipt.usage.media.0.named().into_iter().filter(|(_name, count)| *count > 0);
+        let ReceiptRouting { rule, rollout, saved, tool, prompt_cache_saved, attributes, unpriced, .. } =
+            receipt.routing.0;
         Self {
             request: receipt.request.to_string(),
             at: receipt.at,
@@ -216,12 +226,14 @@ impl ReceiptRow {
             prompt_cache_saved: prompt_cache_saved.0,
             tool,
             labels: attributes.label_map(),
-            tags: attributes.tags.to_vec(),
+            tags,
             environment: attributes.0.environment,
             arm: rollout.as_ref().map(|of| of.arm),
             rollout: rollout.map(|of| of.rollout),
             attempts: receipt.attempts,
-            estimated: receipt.estimated,
+            estimated,
+            unpriced: unpriced.0,
+            media: media.map(|(name, count)| (name.to_owned(), count)).collect(),
             input: receipt.usage.input,
             cached_input: receipt.usage.cached_input,
             cache_write: receipt.usage.cache_write,

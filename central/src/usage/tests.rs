@@ -79,6 +79,7 @@ async fn a_job_that_outlasts_its_node_does_not_open_the_store() {
     drop(writing);
     usage.close().await;
     assert!(usage.handle.with(|_store| Ok(())).is_err());
+    assert!(!Host::real().disk().list(dir.path()).await.unwrap().contains(&FILE.to_owned()));
 }
 
 #[tokio::test]

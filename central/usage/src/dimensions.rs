@@ -210,6 +210,8 @@ impl Dimensions {
             routing: Since(ReceiptRouting {
                 saved,
                 prompt_cache_saved: Since(0),
+                all_tags: Since::default(),
+                unpriced: Since(false),
                 ..receipt.routing.0.clone()
             }),
         }
@@ -273,6 +275,8 @@ impl Dimensions {
             requested_model: Since(optional(&text(13)?, parsed)?),
             routing: Since(ReceiptRouting {
                 prompt_cache_saved: Since(0),
+                all_tags: Since::default(),
+                unpriced: Since(false),
                 rule: optional(&text(14)?, parsed)?,
                 rollout: optional(&text(15)?, |name| {
                     Ok(RolloutArm {

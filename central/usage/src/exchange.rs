@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use base::{
-    Amount, BudgetId, Name, NanoUsd, RequestId, Revision, ServiceTier, Since, Tokens, UserHash, WallMs,
-    WindowId,
+    Amount, BudgetId, Name, NanoUsd, RequestId, Revision, ServiceTier, Since, UserHash, WallMs, WindowId,
 };
 use rusqlite::{Connection, Row};
 use serde::{Deserialize, Serialize};
@@ -264,10 +263,9 @@ pub(crate) struct StoredReceipt {
 /// The `SELECT` clause whose rows [`StoredReceipt::read`] decodes.
 pub(crate) fn select() -> String {
     format!(
-        "SELECT place, taken, at, request, edges.name, attempts, estimated, input, cached_input, output, cost, charges,
-         cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user,
-         cache_write_1h, image_output, web_searches, service_tier, saved, prompt_cache_saved, tool_uses, reported_cost, {}
+        "SELECT {}, edges.name, {}
          FROM receipts JOIN dims ON dims.id = receipts.dims JOIN edges ON edges.id = receipts.edge",
+        crate::store::receipt_columns(),
         dimensions::COLUMNS
     )
 }
@@ -276,43 +274,38 @@ impl StoredReceipt {
     pub(crate) fn read(row: &Row<'_>) -> Result<Self, UsageStoreError> {
         let unsigned =
             |at: usize| -> Result<u64, UsageStoreError> { Ok(row.get::<_, i64>(at)?.unsigned_abs()) };
-        let edge: String = row.get(4)?;
+        let edge_column = crate::store::FIRST_COUNTER + Usage::COUNTERS.len();
+        let edge: String = row.get(edge_column)?;
         let edge = edge
             .parse()
             .map_err(|_bad| UsageStoreError::Damaged(format!("{edge:?} is not a valid edge name")))?;
-        let mut dims = Dimensions::read(row, 28)?;
-        dims.routing.prompt_cache_saved.0 = row.get(25)?;
+        let mut dims = Dimensions::read(row, edge_column + 1)?;
+        dims.routing.unpriced.0 = row.get(15)?;
+        dims.routing.all_tags.0 = wire::attributes::TextSet::from_lines(&row.get::<_, String>(16)?);
+        dims.routing.prompt_cache_saved.0 = row.get(12)?;
         if let Some(saved) = &mut dims.routing.saved {
-            *saved = NanoUsd(unsigned(24)?);
+            *saved = NanoUsd(unsigned(11)?);
         }
-        let charges: String = row.get(11)?;
+        let charges: String = row.get(7)?;
         let tool_uses = row
-            .get::<_, Option<String>>(26)?
+            .get::<_, Option<String>>(13)?
             .map(|uses| serde_json::from_str::<base::ToolUses>(&uses))
             .transpose();
         let tool_uses =
             tool_uses.map_err(|error| UsageStoreError::Damaged(format!("invalid tool uses: {error}")))?;
-        let usage = Usage {
-            input: Tokens(unsigned(7)?),
-            cached_input: Tokens(unsigned(8)?),
-            cache_write: Tokens(unsigned(12)?),
-            audio_input: Tokens(unsigned(13)?),
-            output: Tokens(unsigned(9)?),
-            reasoning: Tokens(unsigned(14)?),
-            audio_output: Tokens(unsigned(15)?),
-            images: row.get(16)?,
-            busy_ms: row.get(17)?,
-            cache_write_1h: Since(Tokens(unsigned(20)?)),
-            image_output: Since(Tokens(unsigned(21)?)),
-            web_searches: Since(row.get(22)?),
+        let mut usage = Usage {
             tool_uses: Since(tool_uses.unwrap_or_default()),
-            reported_cost: Since(row.get::<_, Option<i64>>(27)?.map(|cost| NanoUsd(cost.unsigned_abs()))),
+            reported_cost: Since(row.get::<_, Option<i64>>(14)?.map(|cost| NanoUsd(cost.unsigned_abs()))),
             service_tier: Since(
-                row.get::<_, Option<String>>(23)?.as_deref().and_then(ServiceTier::from_name),
+                row.get::<_, Option<String>>(10)?.as_deref().and_then(ServiceTier::from_name),
             ),
+            ..Usage::default()
         };
-        let price_from: Option<i64> = row.get(18)?;
-        let user: Option<i64> = row.get(19)?;
+        for (counter, column) in Usage::COUNTERS.iter().zip(crate::store::FIRST_COUNTER..) {
+            (counter.set)(&mut usage, unsigned(column)?);
+        }
+        let price_from: Option<i64> = row.get(8)?;
+        let user: Option<i64> = row.get(9)?;
         let receipt = Receipt {
             request: RequestId(u128::from_be_bytes(row.get(3)?)),
             kind: dims.kind,
@@ -329,11 +322,11 @@ impl StoredReceipt {
             served_by: dims.served_by,
             provider: dims.provider,
             provider_key: dims.provider_key,
-            attempts: row.get(5)?,
+            attempts: row.get(4)?,
             usage,
-            estimated: row.get(6)?,
+            estimated: row.get(5)?,
             price_from: price_from.map(|from| WallMs::from_millis(from.unsigned_abs())),
-            cost: NanoUsd(unsigned(10)?),
+            cost: NanoUsd(unsigned(6)?),
             outcome: dims.outcome,
             code: dims.code,
             charges: charges_of(&charges)?,

@@ -40,7 +40,7 @@ impl Source {
             Self::Totals => format!("hour, dims, NULL, {}", sums::COLUMNS),
             Self::Receipts => {
                 format!(
-                    "at / {HOUR_MS}, dims, user, 1, attempts, estimated, input, cached_input, output, cost, saved, prompt_cache_saved"
+                    "at / {HOUR_MS}, dims, user, 1, attempts, estimated | unpriced, input, cached_input, output, cost, saved, prompt_cache_saved"
                 )
             }
         }

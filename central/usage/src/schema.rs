@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use crate::UsageStoreError;
 
 /// The format that this build writes.
-pub(crate) const FORMAT: i64 = 9;
+pub(crate) const FORMAT: i64 = 10;
 
 /// The bits of a `place` that number the receipts of one entry. An entry is smaller than 16 MiB, a receipt larger than
 /// 16 bytes.
@@ -197,9 +197,20 @@ UPDATE meta SET upgraded = head > 0;
 CREATE TABLE lost (after INTEGER PRIMARY KEY, upto INTEGER NOT NULL, since INTEGER NOT NULL, until INTEGER NOT NULL);
 ";
 
+/// Migration from format 9 to 10: receipts gain tokens of media, the mark of a model without a price, and the tags that their
+/// dimensions lack.
+const MEDIA: &str = "
+ALTER TABLE receipts ADD COLUMN image_input INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE receipts ADD COLUMN video_input INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE receipts ADD COLUMN cached_audio INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE receipts ADD COLUMN cached_image INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE receipts ADD COLUMN unpriced INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE receipts ADD COLUMN all_tags TEXT NOT NULL DEFAULT '';
+";
+
 /// The migrations from each format to the next.
-const MIGRATIONS: [&str; 8] =
-    [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING, PACKS, SAVINGS, PROMPT_CACHES];
+const MIGRATIONS: [&str; 9] =
+    [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING, PACKS, SAVINGS, PROMPT_CACHES, MEDIA];
 
 const SUMS: [&str; 3] = ["hours", "base", "incoming"];
 
@@ -329,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_of_formats_4_to_8_report_the_same_spend_before_and_after_packing() {
+    fn stores_of_formats_4_to_9_report_the_same_spend_before_and_after_packing() {
         for format in 4..FORMAT {
             let mut connection = Connection::open_in_memory().unwrap();
             create_tables(&connection).unwrap();

@@ -213,6 +213,19 @@ impl IdCache {
     }
 }
 
+/// The position of the first counter in [`receipt_columns`].
+pub(crate) const FIRST_COUNTER: usize = 17;
+
+/// The columns of a receipt besides its edge and its dimensions, in the order in which they are written and read.
+pub(crate) fn receipt_columns() -> String {
+    let counters: Vec<_> = base::Usage::COUNTERS.iter().map(|counter| counter.name).collect();
+    format!(
+        "place, taken, at, request, attempts, estimated, cost, charges, price_from, user, service_tier, saved,
+         prompt_cache_saved, tool_uses, reported_cost, unpriced, all_tags, {}",
+        counters.join(", ")
+    )
+}
+
 /// Writes receipts in one transaction.
 struct ReceiptInserter<'a> {
     connection: &'a Connection,
@@ -223,12 +236,11 @@ struct ReceiptInserter<'a> {
 
 impl<'a> ReceiptInserter<'a> {
     fn new(connection: &'a Connection, ids: &'a mut IdCache) -> Result<Self, UsageStoreError> {
-        let statement = connection.prepare_cached(
-            "INSERT INTO receipts (place, taken, at, request, edge, dims, attempts, estimated, input, cached_input,
-             output, cost, charges, cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user,
-             cache_write_1h, image_output, web_searches, service_tier, saved, prompt_cache_saved, tool_uses, reported_cost)
-             VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-        )?;
+        let columns = receipt_columns();
+        let values = vec!["?"; columns.split(',').count()].join(", ");
+        let statement = connection.prepare_cached(&format!(
+            "INSERT INTO receipts (edge, dims, {columns}) VALUES (?, ?, {values})"
+        ))?;
         Ok(Self { connection, statement, ids, charges: String::new() })
     }
 
@@ -245,37 +257,34 @@ impl<'a> ReceiptInserter<'a> {
         encode_charges(&receipt.charges, &mut self.charges);
         let usage = &receipt.usage;
         let tool_uses = Some(usage.tool_uses.0).filter(|uses| *uses != base::ToolUses::NONE);
-        self.statement.execute(params![
+        let own = params![
+            edge,
+            dims,
             place,
             taken,
             to_sql_int(receipt.at.as_millis()),
             receipt.request.0.to_be_bytes(),
-            edge,
-            dims,
             receipt.attempts,
             receipt.estimated,
-            to_sql_int(usage.input.0),
-            to_sql_int(usage.cached_input.0),
-            to_sql_int(usage.output.0),
             to_sql_int(receipt.cost.0),
             &self.charges,
-            to_sql_int(usage.cache_write.0),
-            to_sql_int(usage.audio_input.0),
-            to_sql_int(usage.reasoning.0),
-            to_sql_int(usage.audio_output.0),
-            usage.images,
-            usage.busy_ms,
             receipt.price_from.map(|from| to_sql_int(from.as_millis())),
             receipt.user.map(user_number),
-            to_sql_int(usage.cache_write_1h.0.0),
-            to_sql_int(usage.image_output.0.0),
-            usage.web_searches.0,
             usage.service_tier.0.map(ServiceTier::as_str),
             receipt.routing.saved.map_or(0, |saved| to_sql_int(saved.0)),
             receipt.routing.prompt_cache_saved.0,
             tool_uses.and_then(|uses| serde_json::to_string(&uses).ok()),
             usage.reported_cost.0.map(|cost| to_sql_int(cost.0)),
-        ])?;
+            receipt.routing.unpriced.0,
+            receipt.routing.all_tags.as_str(),
+        ];
+        for (value, number) in own.iter().zip(1_usize..) {
+            self.statement.raw_bind_parameter(number, value)?;
+        }
+        for (counter, number) in base::Usage::COUNTERS.iter().zip(own.len() + 1..) {
+            self.statement.raw_bind_parameter(number, to_sql_int((counter.get)(usage)))?;
+        }
+        self.statement.raw_execute()?;
         Ok(dims)
     }
 }

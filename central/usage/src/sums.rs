@@ -16,7 +16,7 @@ pub struct ReceiptTotal {
     pub calls: u64,
     /// Upstream attempts of those calls.
     pub attempts: u64,
-    /// Calls whose tokens are the gateway's own bound because the upstream reported none.
+    /// Calls whose cost is an estimate or unknown: the upstream reported no usage, or the model has no price.
     pub estimated: u64,
     /// Input tokens, cached ones included.
     pub input: u64,
@@ -41,7 +41,7 @@ pub(crate) const COLUMNS: &str =
     "calls, attempts, estimated, input, cached_input, output, cost, saved, prompt_cache_saved";
 
 /// The same columns for a single receipt joined with its dimensions.
-pub(crate) const OF_RECEIPT: &str = "kind IN ('call', 'shadow'), attempts, estimated, input, cached_input, output, cost, saved, prompt_cache_saved";
+pub(crate) const OF_RECEIPT: &str = "kind IN ('call', 'shadow'), attempts, estimated | unpriced, input, cached_input, output, cost, saved, prompt_cache_saved";
 
 /// Whether the receipts of a combination of dimensions count in `calls`.
 pub(crate) const IS_CALL: &str = "kind IN ('call', 'shadow')";
@@ -61,7 +61,7 @@ impl ReceiptTotal {
         Self {
             calls: u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)),
             attempts: receipt.attempts.into(),
-            estimated: receipt.estimated.into(),
+            estimated: receipt.has_estimated_cost().into(),
             input: receipt.usage.input.0.min(MAX_SUM),
             cached_input: receipt.usage.cached_input.0.min(MAX_SUM),
             output: receipt.usage.output.0.min(MAX_SUM),

@@ -41,6 +41,13 @@ fn receipt(seed: u64) -> Receipt {
         tenant_generation: base::Since(0),
         requested_model: base::Since(seed.is_multiple_of(2).then(|| word("route"))),
         routing: base::Since(wire::ledger::ReceiptRouting {
+            all_tags: wire::attributes::TextSet::from_lines(if seed.is_multiple_of(9) {
+                "job:1"
+            } else {
+                ""
+            })
+            .into(),
+            unpriced: seed.is_multiple_of(13).into(),
             rule: seed.is_multiple_of(6).then(|| word("night")),
             rollout: seed.is_multiple_of(2).then(|| wire::rollout::RolloutArm {
                 rollout: word("next"),
@@ -66,6 +73,9 @@ fn receipt(seed: u64) -> Receipt {
         provider_key: seed.is_multiple_of(8).then(|| word("team-a")),
         attempts: (seed % 4) as u16,
         usage: Usage {
+            media: base::MediaInput { image_input: 2, video_input: 3, cached_audio: 5, cached_image: 7 }
+                .map(|of| u32::try_from(seed % of).unwrap())
+                .into(),
             input: Tokens(seed % 1_000),
             cached_input: Tokens(seed % 7),
             cache_write: Tokens(seed % 5),

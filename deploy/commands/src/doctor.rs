@@ -3,6 +3,7 @@
 
 mod buckets;
 mod cluster;
+mod estimates;
 mod findings;
 mod issuers;
 mod machine;

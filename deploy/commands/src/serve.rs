@@ -208,13 +208,19 @@ impl Gateway<'_> {
             }
             return Ok(None);
         };
-        let summary =
-            match Box::pin(setup::run(&self.admin, self.dir, !self.arguments.files.is_empty())).await {
-                Err(failure) if before == Epoch(0) => return Err(failure),
-                done => {
-                    done.inspect_err(|failure| tracing::warn!("the setup failed: {}", failure.message())).ok()
-                }
-            };
+        let summary = match Box::pin(setup::run(
+            &self.admin,
+            self.dir,
+            !self.arguments.files.is_empty(),
+            self.state.listeners.first().map(|one| one.listen.port()),
+        ))
+        .await
+        {
+            Err(failure) if before == Epoch(0) => return Err(failure),
+            done => {
+                done.inspect_err(|failure| tracing::warn!("the setup failed: {}", failure.message())).ok()
+            }
+        };
         *epoch = Some(reconcile::current_epoch(&self.admin).await.unwrap_or(before));
         Ok(summary)
     }

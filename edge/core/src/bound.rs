@@ -11,7 +11,7 @@
 //! passes.
 
 use base::{Amount, ChargeableExtras, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
-use wire::catalog::{Budget, Model, Operation};
+use wire::catalog::{Budget, BudgetMode, Model, Operation};
 
 /// Tokens left free for a chat template when a cap is added.
 const TEMPLATE_MARGIN: u64 = 256;
@@ -20,6 +20,9 @@ const TEMPLATE_MARGIN: u64 = 256;
 /// of thousands of tokens with every request, and use a few hundred.
 const LIKELY_OUTPUT: Tokens = Tokens(1_024);
 const MAX_LIKELY_OUTPUT: Tokens = Tokens(4_096);
+
+/// The output that a budget assumes at a model whose price is an estimate and whose limits are unknown.
+const UNLISTED_OUTPUT: Tokens = Tokens(16_384);
 
 /// The value of [`CostBound::unbounded`] for a compaction at a model whose context is unknown.
 pub const COMPACTION: &str = "compaction";
@@ -68,7 +71,7 @@ pub struct CostBound {
     pub cost: Option<NanoUsd>,
     /// Cost with the estimated input, the maximum output, and no specially priced tokens.
     pub likely_cost: Option<NanoUsd>,
-    /// Start time of the price version in effect; `None` if no price applies.
+    /// Selects the price version in effect; `None` if no price applies.
     pub price_from: Option<WallMs>,
     /// Output cap to add to the upstream request, if the client gave none or a larger one.
     pub wire_cap: Option<Tokens>,
@@ -119,7 +122,14 @@ impl CostBound {
                 (model.output_cap.or(free_output), None)
             }
         };
-        let output = each.map(|each| Tokens(each.0.saturating_mul(u64::from(size.choices.max(1)))));
+        let is_unlisted = strict
+            && each.is_none()
+            && !size.is_compaction
+            && price.is_some_and(|price| price.extras.is_estimate);
+        let assumed = is_unlisted.then_some(UNLISTED_OUTPUT);
+        let wire_cap = wire_cap.or_else(|| assumed.filter(|_cap| operation.is_capped()));
+        let output =
+            each.or(assumed).map(|each| Tokens(each.0.saturating_mul(u64::from(size.choices.max(1)))));
         let non_token_usage =
             Usage { images: size.images, busy_ms: model.timeouts.total_ms, ..Usage::default() };
         let likely = input.map_or(size.likely, |most| size.likely.min(most));
@@ -131,7 +141,7 @@ impl CostBound {
         let likely_each = size.cap.map_or(LIKELY_OUTPUT, |cap| cap.min(MAX_LIKELY_OUTPUT));
         let likely_output =
             output.unwrap_or_default().min(Tokens(likely_each.0 * u64::from(size.choices.max(1))));
-        let price_from = price.map(|price| price.from);
+        let price_from = model.price.as_ref().and_then(|price| price.version_time(at));
         let likely_is_complete = size.likely_is_complete;
         let unbounded = size.unbounded.filter(|_| input.is_none());
         let unbounded = (size.is_compaction && model.context.is_none()).then_some(COMPACTION).or(unbounded);
@@ -172,6 +182,10 @@ impl CostBound {
     /// The amount that `budget` holds: the [bound](Self::amount), except under a provider's token rate, which is no money.
     #[must_use]
     pub fn hold(&self, budget: &Budget) -> Option<Amount> {
+        // A soft budget serves a model without a price, and counts a cost that its provider reports.
+        if budget.mode != BudgetMode::Strict && budget.unit == Unit::NanoUsd && self.price_from.is_none() {
+            return Some(Amount::ZERO);
+        }
         let most = self.amount(budget.unit)?;
         if !budget.is_provider_token_rate() {
             return Some(most);

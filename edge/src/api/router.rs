@@ -66,6 +66,9 @@ pub(crate) fn handle(
         return Box::pin(ready(Exchange { api: ClientApi::Openai, ..exchange }.finish(Ok(response))));
     }
     let mut path = ingress::check_header_size(&head, edge.node.limits.header_bytes).and_then(|()| {
+        if edge.dispatcher.egress().has_sent(&head.headers) {
+            return Err(PathError::Loop);
+        }
         match ingress::match_endpoint(&head) {
             Some(endpoint) => Ok(PathMatch::Endpoint(endpoint)),
             None => ingress::match_path(&head.method, &head.uri, form, connection),

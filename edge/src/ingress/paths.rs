@@ -19,6 +19,8 @@ pub(crate) enum PathError {
     MethodNotAllowed(&'static str),
     #[error("the headers exceed {limit} bytes")]
     HeadersTooLarge { limit: u32 },
+    #[error("the request has come back to the mesh that sent it")]
+    Loop,
 }
 
 /// The route that a request's path matches.

@@ -363,7 +363,7 @@ pub(crate) fn model_limit_request<'a>(
     route: &CallRoute,
     model: &ModelCandidate,
 ) -> Option<LimitRequest<&'a SharedLimiter>> {
-    let limiter = caller.snapshot().model_limiter(&model.model.name)?;
+    let limiter = caller.snapshot().model_limiter(&model.bindings.limiter)?;
     let tokens = route.bound(model)?.likely_tokens();
     let cost = Cost { is_new_call: true, stream: route.stream(), tokens };
     Some(LimitRequest { level: LimitLevel::Model, limiter, cost })

@@ -162,7 +162,7 @@ impl Sender<'_> {
         let is_offered = model.model.dialect != Dialect::Mcp
             || caller.snapshot().catalog().offers_model(&model.model, Some(&caller.principal().tenant));
         require(is_listed && is_offered, Denial::Unlisted(role))?;
-        let is_own_replaced = || is_replaced(caller, &model.model.name);
+        let is_own_replaced = || model.bindings.names.iter().any(|name| is_replaced(caller, name));
         let (is_replaced, exception) = match role {
             ModelRole::Target | ModelRole::RuleTarget => return Ok(()),
             ModelRole::Substitute => (false, RuleException::Substitutes),
@@ -250,7 +250,7 @@ impl Sender<'_> {
         let Some(pattern) = routes.pattern_of(self.name) else { return false };
         let of_rules = self.caller.rules().find(pattern.as_str()).map(|rules| &rules.all_targets);
         let configured = of_rules.or_else(|| routes.find_unlisted(self.name));
-        target.matched.is_some() || configured.is_some_and(|route| !lists::has_model(route, target))
+        target.model.name.is_pattern() || configured.is_some_and(|route| !lists::has_model(route, target))
     }
 }
 

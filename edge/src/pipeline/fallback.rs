@@ -54,7 +54,7 @@ pub(crate) async fn fall_back(
     let stale = state
         .view()
         .filter(|open| !open.may_have_sent_headers())
-        .and_then(|open| slot?.stale(call, open.caller.snapshot().catalog()));
+        .and_then(|open| slot?.stale(call, open.caller.snapshot()));
     if let Some(stale) = stale {
         edge.dispatcher.regions().metrics.record_fallback(StaleResponse::FALLBACK);
         state.set_replay_of(stale.cached.request, stale.cached.stored.body.len());

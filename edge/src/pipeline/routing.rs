@@ -97,7 +97,7 @@ pub(crate) enum RouteError {
 
 impl From<InvalidName> for RouteError {
     fn from(_invalid: InvalidName) -> Self {
-        let message = "There is no model of that name. A name has up to 127 letters, digits and -_.:/@+, and each part between slashes begins with a letter, a digit or @.";
+        let message = "There is no model of that name. GET /v1/models lists the available names. A name has up to 127 letters, digits and -_.:/@+, and each part between slashes begins with a letter, a digit or @.";
         Self::Refused(Code::ModelNotFound, message.to_owned())
     }
 }

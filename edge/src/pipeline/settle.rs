@@ -36,7 +36,7 @@ pub(crate) mod wait_group;
 
 use std::sync::Arc;
 
-use base::{Blame, Code, Mono, Name, RequestId, Since, Usage};
+use base::{Blame, Code, Feature, Mono, Name, RequestId, Since, Usage};
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::canon::LossReport;
@@ -491,6 +491,11 @@ impl OpenCall {
     fn receipt(&self, bill: &CallBill, outcome: Outcome, code: Option<Code>) -> Receipt {
         let principal = self.caller.principal();
         let (model, requested_model) = self.receipt_names();
+        let attributes = self.attributes();
+        // The previous release must be able to read this edge's files until the mesh is upgraded.
+        let is_detailed = self.services.node.host.formats().supports(Feature::DetailedPrices);
+        let tags =
+            Some(&self.arrival.attribution.tags).filter(|sent| is_detailed && **sent != attributes.tags);
         Receipt {
             request: self.arrival.request,
             kind: if self.arrival.shadow_of().is_some() { ReceiptKind::Shadow } else { ReceiptKind::Call },
@@ -507,7 +512,7 @@ impl OpenCall {
             provider: self.attempts.provider(),
             provider_key: self.attempts.provider_key.clone(),
             attempts: self.attempts.count,
-            usage: bill.usage,
+            usage: if is_detailed { bill.usage } else { Usage { media: Since::default(), ..bill.usage } },
             estimated: bill.estimated,
             price_from: bill.price_from,
             cost: bill.cost,
@@ -520,7 +525,9 @@ impl OpenCall {
                 rule: self.details.rule.clone(),
                 rollout: self.rollout_arm(),
                 tool: self.billing.tool.clone(),
-                attributes: Since(self.attributes()),
+                all_tags: Since(tags.cloned().unwrap_or_default()),
+                attributes: Since(attributes),
+                unpriced: Since(is_detailed && self.is_unpriced(bill)),
                 prompt_cache_saved: Since(
                     self.price().map_or(0, |price| price.prompt_cache_saving(&bill.usage)),
                 ),

@@ -143,8 +143,7 @@ fn settings<'a>(open: &'a OpenCall, call: &ParsedCall) -> Option<&'a ShadowTraff
         .find(call.model())
         .and_then(|resolved_route| snapshot.catalog().routes.get(resolved_route.name()));
     // A private route may have the name of the model that another tenant calls.
-    let route =
-        route.filter(|route| snapshot.catalog().offers_route(route, Some(&open.caller.principal().tenant)));
+    let route = route.filter(|route| open.caller.routes().has_route(&route.name));
     let of_model = || open.attempts.last.as_ref()?.0.candidate.model.policy.shadow.as_ref();
     route.and_then(|route| route.policy.shadow.as_ref()).or_else(of_model)
 }
@@ -172,7 +171,7 @@ impl ShadowCopy {
         if competes(open, call, &candidate.model) {
             return Err(DropReason::SharedUpstream);
         }
-        let mut budgets = snapshot.model_budgets().of_shadow(&settings.model).to_vec();
+        let mut budgets = snapshot.model_budgets().of_shadow(candidate);
         if budgets.is_empty() {
             return Err(DropReason::Budget);
         }

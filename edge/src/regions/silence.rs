@@ -124,11 +124,7 @@ impl Drop for AttemptWait<'_> {
 
 /// Each name of a wildcard model is a target of its own.
 fn target_id(candidate: &ModelCandidate, path: &UpstreamPath) -> AffinityId {
-    AffinityId::of(&[
-        candidate.model.name.as_str(),
-        candidate.wildcard_match().unwrap_or_default(),
-        place(path),
-    ])
+    AffinityId::of(&[candidate.served_name().as_str(), place(path)])
 }
 
 fn place(path: &UpstreamPath) -> &str {

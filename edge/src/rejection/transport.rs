@@ -42,6 +42,10 @@ impl From<PathError> for Rejection {
             PathError::HeadersTooLarge { limit } => {
                 Self::new(Code::HeadersTooLarge, format!("The headers exceed the limit of {limit} bytes."))
             }
+            PathError::Loop => Self::new(
+                Code::InvalidRequest,
+                "The request has come back to the gateway that sent it. Ask your operator to correct the address of the model's provider or server.",
+            ),
             PathError::MethodNotAllowed(allow) => {
                 Self::new(Code::MethodNotAllowed, format!("This path takes {allow} only.")).allow(allow)
             }

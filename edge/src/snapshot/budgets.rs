@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{BudgetId, ModelName, Name, TenantName};
+use base::{BudgetId, ModelName, Name, Only};
 use edge_core::plan::{ModelCandidate, TargetAttempt};
 use wire::catalog::{Budget, BudgetScope, Catalog};
 
@@ -15,6 +15,7 @@ use crate::snapshot::Principal;
 #[derive(Debug, Default)]
 pub(crate) struct ModelBudgets {
     by_model: BTreeMap<ModelName, Vec<Arc<Budget>>>,
+    by_key: BTreeMap<Name, BTreeMap<ModelName, Vec<Arc<Budget>>>>,
     by_provider: BTreeMap<Name, Vec<Arc<Budget>>>,
     by_shadow: BTreeMap<ModelName, Vec<Arc<Budget>>>,
 }
@@ -25,11 +26,15 @@ impl ModelBudgets {
         let mut compiled = Self::default();
         for budget in catalog.budgets.values() {
             match &budget.scope {
-                BudgetScope::Model(_tenant, name) => {
+                BudgetScope::Model(_, name) | BudgetScope::KeyModel(Only((_, name))) => {
+                    let table = match budget.scope.key() {
+                        Some(key) => compiled.by_key.entry(key.clone()).or_default(),
+                        None => &mut compiled.by_model,
+                    };
                     let budget = Arc::new(budget.clone());
                     let group = catalog.groups.get(name).map(|group| group.models.as_slice());
                     for model in group.unwrap_or_else(|| std::slice::from_ref(name)) {
-                        compiled.by_model.entry(model.clone()).or_default().push(Arc::clone(&budget));
+                        table.entry(model.clone()).or_default().push(Arc::clone(&budget));
                     }
                 }
                 BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
@@ -45,43 +50,34 @@ impl ModelBudgets {
                 | BudgetScope::EachUser(..) => {}
             }
         }
-        if compiled.by_model.keys().any(ModelName::is_pattern) {
-            for model in catalog.models.values() {
-                let shared =
-                    catalog.wildcard_of(model).and_then(|of| compiled.by_model.get(&of.name)).cloned();
-                if let Some(mut shared) = shared {
-                    let own = compiled.by_model.entry(model.name.clone()).or_default();
-                    // A group's budget can cover both.
-                    shared.retain(|budget| own.iter().all(|known| known.id != budget.id));
-                    own.extend(shared);
-                }
-            }
-        }
         compiled
     }
 
     /// The budgets that pay for the shadow copies that `model` gets.
-    pub(crate) fn of_shadow(&self, model: &ModelName) -> &[Arc<Budget>] {
-        self.by_shadow.get(model).map_or(&[], Vec::as_slice)
+    pub(crate) fn of_shadow(&self, model: &ModelCandidate) -> Vec<Arc<Budget>> {
+        model.bindings.names.iter().filter_map(|name| self.by_shadow.get(name)).flatten().cloned().collect()
     }
 
-    /// The budgets that pay if `candidate` serves a call of `tenant`, as the canary of `baseline` if that is given.
+    /// The budgets that pay if `candidate` serves a call of `principal`, as the canary of `baseline` if that is given.
     fn of<'a>(
         &'a self,
         candidate: &'a ModelCandidate,
         baseline: Option<&'a ModelCandidate>,
-        tenant: &'a TenantName,
+        principal: &'a Principal,
     ) -> impl Iterator<Item = &'a Arc<Budget>> {
         let applies_to_tenant = move |budget: &&Arc<Budget>| match &budget.scope {
-            BudgetScope::Model(Some(only), _name) => only == tenant,
+            BudgetScope::Model(Some(only), _name) => *only == principal.tenant,
             _any => true,
         };
         let provider = candidate.model.provider.as_ref().filter(|_| candidate.relayed);
-        let of_model = baseline
+        let tables = [&self.by_model]
             .into_iter()
-            .chain([candidate])
-            .filter_map(|one| self.by_model.get(&one.model.name))
-            .flatten();
+            .chain(self.by_key.get(&principal.key))
+            .filter(|table| !table.is_empty());
+        let of_model = tables.flat_map(move |table| {
+            let names = baseline.into_iter().chain([candidate]).flat_map(|one| &one.bindings.names);
+            names.filter_map(|name| table.get(name)).flatten()
+        });
         let of_provider = provider.and_then(|provider| self.by_provider.get(provider)).into_iter().flatten();
         of_model.filter(applies_to_tenant).chain(of_provider)
     }
@@ -154,7 +150,7 @@ pub(crate) fn payers<'a>(
         of_caller.map(|budget| PayingBudget::new(budget, attribution.user, None)).collect();
     let caller_count = payers.len();
     for (candidate, baseline) in candidates {
-        for budget in of_models.of(candidate, baseline, &principal.tenant) {
+        for budget in of_models.of(candidate, baseline, principal) {
             let known = payers.iter_mut().skip(caller_count).find(|payer| payer.id() == budget.id);
             match known.and_then(|payer| payer.models.as_mut()) {
                 Some(models) => models.push(candidate.index),

@@ -57,7 +57,10 @@ impl ConfigSnapshot {
     ) -> SnapshotStore {
         self.private_store(
             self.catalog.clone(),
-            Arc::new(LookupMap::from_iter([(model.clone(), limiter)])),
+            Arc::new(LookupMap::from_iter([(
+                self.all_routes().model(model.as_str()).map_or(model, |of| &of.bindings.limiter).clone(),
+                limiter,
+            )])),
             home,
             now,
         )

@@ -295,6 +295,7 @@ impl PrincipalIndex {
     ) {
         match &budget.scope {
             BudgetScope::Model(..)
+            | BudgetScope::KeyModel(_)
             | BudgetScope::Provider(_)
             | BudgetScope::Overhead(_)
             | BudgetScope::Shadow(_) => return,

@@ -131,7 +131,7 @@ impl ResolvedRule {
         let below_quality = rated.iter().map(|(name, _quality)| *name).filter(|name| !is_good(name));
         // A last resort is tried after the targets, so it must not be one of them.
         let keeps_last_resort = route.last_resort.as_ref().is_none_or(|name| {
-            let quality = catalog.models.get(name).and_then(|model| model.policy.registry.quality);
+            let quality = catalog.find_model(name.as_str()).and_then(|model| model.policy.registry.quality);
             quality >= rule.min_quality && rated.iter().all(|(rated, _quality)| *rated != name)
         });
         if !keeps_last_resort {

@@ -34,7 +34,7 @@ use wire::edge_query::{ContentEntry, ContentLogQuery, ContentReply, EdgeQuery};
 use crate::stage::until;
 use entries::{Entry, Family};
 use mesh::PolicyEdge;
-use rows::{Outcome, Path, Policy};
+use rows::{Naming, Outcome, Path, Policy};
 
 const MAIL: &str = "ann@example.com";
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -45,7 +45,7 @@ macro_rules! paths {
     ($($test:ident: $path:ident,)*) => {
         $(#[tokio::test]
         async fn $test() {
-            Box::pin(run(Path::$path)).await;
+            Box::pin(run(Path::$path, Naming::Configured)).await;
         })*
 
         #[test]
@@ -69,17 +69,33 @@ paths! {
     policies_hold_at_a_moderation_model: Moderation,
 }
 
-async fn run(path: Path) {
+#[tokio::test]
+async fn policies_hold_at_a_model_that_only_a_wildcard_has() {
+    use Path::{Failover, LastResort, Named, Rule, Shadow, Substitute, Wildcard};
+    for path in [Named, Wildcard, Failover, Rule, Substitute, LastResort, Shadow] {
+        Box::pin(run(path, Naming::Short)).await;
+    }
+}
+
+#[tokio::test]
+async fn policies_hold_at_a_dated_version() {
+    for path in [Path::Failover, Path::Rule, Path::LastResort, Path::Shadow] {
+        Box::pin(run(path, Naming::Dated)).await;
+    }
+}
+
+async fn run(path: Path, naming: Naming) {
+    // Names are resolved alike at every entry point.
+    let is_run = |entry: &Entry| {
+        path.serves(*entry)
+            && (naming == Naming::Configured || *entry == Entry::Openai(wire::catalog::Operation::Chat))
+    };
     let mut wrong = Vec::new();
-    for family in Entry::all()
-        .into_iter()
-        .filter(|entry| path.serves(*entry))
-        .map(Entry::family)
-        .collect::<BTreeSet<Family>>()
-    {
+    for family in Entry::all().into_iter().filter(is_run).map(Entry::family).collect::<BTreeSet<Family>>() {
         let mut entries = Entry::all();
-        entries.retain(|entry| entry.family() == family && path.serves(*entry));
-        let edge = PolicyEdge::start(family, path).await;
+        entries.retain(|entry| entry.family() == family && is_run(entry));
+        let mut edge = PolicyEdge::start(family, path).await;
+        edge.naming = naming;
         let mut cells = Vec::new();
         for policy in Policy::all() {
             let mut sockets = edge.open_sockets(&entries).await;
@@ -117,7 +133,7 @@ async fn run(path: Path) {
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "{path:?}: {}", wrong.join("\n"));
 }
 
 /// `None` if a request was received more than once.

@@ -62,6 +62,12 @@ impl<K: Ord, V> GenerationCache<K, V> {
         self.newer.remove(key).or(older)
     }
 
+    /// The current value of each key.
+    pub fn values(&self) -> impl Iterator<Item = &V> {
+        let older = self.older.iter().filter(|(key, _value)| !self.newer.contains_key(key));
+        self.newer.values().chain(older.map(|(_key, value)| value))
+    }
+
     /// The number of entries in both generations.
     #[must_use]
     pub fn len(&self) -> usize {

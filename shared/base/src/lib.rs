@@ -44,7 +44,7 @@ pub use ids::{
 };
 pub use level::{Only, Since};
 pub use lookup::{LookupMap, LookupSet};
-pub use price::{ExtraPrices, LongInputTier, Price, PriceVersion, Rates, ServicePrice};
+pub use price::{ExtraPrices, LongInputTier, Price, PriceHours, PriceVersion, Rates, ServicePrice};
 pub use priority::Priority;
 pub use rate_bucket::RateBucket;
 pub use shared_map::SharedMap;
@@ -52,4 +52,4 @@ pub use tenant_id::TenantId;
 pub use tenant_lru::{Eviction, TenantLru};
 pub use time::{Mono, WallMs};
 pub use units::{Amount, NanoUsd, Tokens, Unit};
-pub use usage::{ServiceTier, Usage};
+pub use usage::{MediaInput, ServiceTier, Usage, UsageCounter};

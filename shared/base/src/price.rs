@@ -3,11 +3,15 @@
 //!
 //! Each token is charged once, at the rate of its kind. Products are 128 bits wide and their sum is rounded up once.
 
+mod hours;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{HostedTool, NanoUsd, ServiceTier, Since, Tokens, Usage, WallMs};
+use crate::{HostedTool, MediaInput, NanoUsd, ServiceTier, Since, Tokens, Usage, WallMs};
+use hours::MINUTE_MS;
+pub use hours::PriceHours;
 
 /// The rates of a call. A kind of token without its own rate costs the plain input or output rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +45,9 @@ pub struct Rates {
     /// Nano-dollars per web search that the provider runs; `None`: searches have no price.
     #[serde(default)]
     pub web_search: Since<2, Option<NanoUsd>>,
+    /// Nano-dollars per million tokens; `None`: as `input`, or as `cached_input` if they are cached.
+    #[serde(default)]
+    pub media: Since<4, MediaInput<Option<NanoUsd>>>,
 }
 
 /// Rates that apply to the whole call when its input is long.
@@ -76,6 +83,9 @@ pub struct PriceVersion {
     /// The prices that are the same in every tier.
     #[serde(default)]
     pub extras: Since<3, ExtraPrices>,
+    /// The only hours in which it applies; empty for all.
+    #[serde(default)]
+    pub hours: Since<4, Vec<PriceHours>>,
 }
 
 /// The fees of hosted tools, and the choice between the rates and the provider's own figure.
@@ -85,13 +95,16 @@ pub struct ExtraPrices {
     pub tools: BTreeMap<HostedTool, NanoUsd>,
     /// Whether a cost that the response reports is the charge; `None` leaves that to the provider's default.
     pub reported_cost: Option<bool>,
+    /// Whether the rates are a provider's for unlisted models. An edge sets this in memory.
+    #[serde(skip)]
+    pub is_estimate: bool,
 }
 
 /// A model's price over time. Zero is a price (the model is free); an unknown price is the absence of a `Price`, or of
 /// a version in effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Price {
-    /// The latest version that has started is in effect.
+    /// The latest version that has started, and whose hours have come, is in effect.
     pub versions: Vec<PriceVersion>,
 }
 
@@ -103,14 +116,21 @@ impl Rates {
     #[must_use]
     pub fn cost(&self, usage: &Usage) -> NanoUsd {
         let for_an_hour = usage.cache_write_1h.0.min(usage.cache_write);
+        let media = usage.media.0.map(|count| Tokens(count.into()));
+        let cached_audio = media.cached_audio.min(usage.cached_input);
+        let cached_image = media.cached_image.min(Tokens(usage.cached_input.0 - cached_audio.0));
         let input = split(
             usage.input,
             self.input,
             [
-                (usage.cached_input, self.cached_input),
+                (cached_audio, self.media.cached_audio.or(self.cached_input)),
+                (cached_image, self.media.cached_image.or(self.cached_input)),
+                (Tokens(usage.cached_input.0 - cached_audio.0 - cached_image.0), self.cached_input),
                 (for_an_hour, Some(self.hour_rate())),
                 (Tokens(usage.cache_write.0 - for_an_hour.0), self.cache_write),
                 (usage.audio_input, self.audio_input),
+                (media.image_input, self.media.image_input),
+                (media.video_input, self.media.video_input),
             ],
         );
         let output = split(
@@ -139,19 +159,26 @@ impl Rates {
 
     /// These rates with every token rate multiplied by `per_mille` thousandths, rounded up. Other rates are unchanged.
     fn scaled(&self, per_mille: u32) -> Self {
-        let scale = |rate: NanoUsd| {
-            NanoUsd(u64::try_from(times(per_mille.into(), rate).div_ceil(1_000)).unwrap_or(u64::MAX))
-        };
+        let scale = |rate| ratio(rate, per_mille.into(), 1_000);
+        self.mapped(scale, scale)
+    }
+
+    fn mapped(
+        &self,
+        input: impl Fn(NanoUsd) -> NanoUsd + Copy,
+        output: impl Fn(NanoUsd) -> NanoUsd + Copy,
+    ) -> Self {
         Self {
-            input: scale(self.input),
-            cached_input: self.cached_input.map(scale),
-            cache_write: self.cache_write.map(scale),
-            audio_input: self.audio_input.map(scale),
-            output: scale(self.output),
-            reasoning: self.reasoning.map(scale),
-            audio_output: self.audio_output.map(scale),
-            cache_write_1h: Since(self.cache_write_1h.0.map(scale)),
-            image_output: Since(self.image_output.0.map(scale)),
+            input: input(self.input),
+            cached_input: self.cached_input.map(input),
+            cache_write: self.cache_write.map(input),
+            audio_input: self.audio_input.map(input),
+            output: output(self.output),
+            reasoning: self.reasoning.map(output),
+            audio_output: self.audio_output.map(output),
+            cache_write_1h: Since(self.cache_write_1h.0.map(input)),
+            image_output: Since(self.image_output.0.map(output)),
+            media: Since(self.media.0.map(|rate| rate.map(input))),
             ..*self
         }
     }
@@ -164,8 +191,10 @@ impl Rates {
         };
         let hour = with_hour.then(|| self.hour_rate());
         let input = highest(self.input, &[self.cached_input, self.cache_write, self.audio_input, hour]);
+        let input = highest(input, &self.media.0.named().map(|(_name, rate)| rate));
         Self {
             input,
+            media: Since::default(),
             cache_write_1h: Since(Some(input)),
             image_output: Since(None),
             cached_input: None,
@@ -276,12 +305,29 @@ impl PriceVersion {
         }
     }
 
+    /// This version with the `input` and `output` rates of `typed`. The other token rates change in proportion.
+    #[must_use]
+    pub fn rescaled(&self, typed: &Rates) -> Self {
+        let scale =
+            |to: NanoUsd, from: NanoUsd| move |rate| if from.0 == 0 { to } else { ratio(rate, to.0, from.0) };
+        let mut version = self.clone();
+        version.for_each_rates(|rates| {
+            *rates =
+                rates.mapped(scale(typed.input, self.rates.input), scale(typed.output, self.rates.output));
+        });
+        version
+    }
+
     /// Sets the fee of a web search in every tier that has none.
     pub fn default_web_search(&mut self, fee: NanoUsd) {
+        self.for_each_rates(|rates| rates.web_search.0 = rates.web_search.or(Some(fee)));
+    }
+
+    fn for_each_rates(&mut self, change: impl Fn(&mut Rates)) {
         let services = self.service_tiers.0.iter_mut().map(|price| (&mut price.rates, &mut price.tiers));
         for (rates, tiers) in services.chain([(&mut self.rates, &mut self.tiers)]) {
             for rates in tiers.iter_mut().map(|tier| &mut tier.rates).chain([rates]) {
-                rates.web_search.0.get_or_insert(fee);
+                change(rates);
             }
         }
     }
@@ -328,7 +374,35 @@ impl Price {
     /// The version in effect at a given time; `None` before the first one.
     #[must_use]
     pub fn at(&self, instant: WallMs) -> Option<&PriceVersion> {
-        self.versions.iter().filter(|version| version.from <= instant).max_by_key(|version| version.from)
+        let applies = |version: &&PriceVersion| {
+            version.from <= instant
+                && (version.hours.is_empty() || version.hours.iter().any(|hours| hours.contains(instant)))
+        };
+        self.versions.iter().filter(applies).max_by_key(|version| version.from)
+    }
+
+    /// A time for which [`Price::at`] gives the same version as for `instant`: its start, or the minute's if the price has hours.
+    #[must_use]
+    pub fn version_time(&self, instant: WallMs) -> Option<WallMs> {
+        let from = self.at(instant)?.from;
+        let minute = WallMs::from_millis(instant.as_millis() / MINUTE_MS * MINUTE_MS);
+        Some(if self.versions.iter().all(|version| version.hours.is_empty()) {
+            from
+        } else {
+            from.max(minute)
+        })
+    }
+
+    /// Leaves out hours, and counts media as text at the dearer rate, for a mesh below format level 4.
+    pub fn simplify(&mut self) {
+        self.versions.retain(|version| version.hours.is_empty());
+        for version in &mut self.versions {
+            version.for_each_rates(|rates| {
+                let media = std::mem::take(&mut rates.media.0);
+                rates.input = rates.input.max(media.image_input.max(media.video_input).unwrap_or_default());
+                rates.cached_input = rates.cached_input.max(media.cached_audio).max(media.cached_image);
+            });
+        }
     }
 }
 
@@ -343,6 +417,11 @@ fn split<const N: usize>(total: Tokens, plain: NanoUsd, kinds: [(Tokens, Option<
         sum = sum.saturating_add(times(count, rate.unwrap_or(plain)));
     }
     sum.saturating_add(times(rest, plain))
+}
+
+/// `rate` × `numerator` / `denominator`, rounded up.
+fn ratio(rate: NanoUsd, numerator: u64, denominator: u64) -> NanoUsd {
+    NanoUsd(u64::try_from(times(numerator, rate).div_ceil(denominator.into())).unwrap_or(u64::MAX))
 }
 
 fn times(count: u64, rate: NanoUsd) -> u128 {

@@ -43,6 +43,64 @@ pub struct Usage {
     /// The cost that the provider reported. A receipt has it only if it was the charge.
     #[serde(default)]
     pub reported_cost: Since<3, Option<NanoUsd>>,
+    /// Of `input`: the other kinds of media.
+    #[serde(default)]
+    pub media: Since<4, MediaInput<u32>>,
+}
+
+/// A count or a rate for each of these kinds of input tokens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MediaInput<T> {
+    /// Images that were not cached.
+    pub image_input: T,
+    /// Video that was not cached.
+    pub video_input: T,
+    /// Audio among the cached tokens.
+    pub cached_audio: T,
+    /// Images among the cached tokens.
+    pub cached_image: T,
+}
+
+impl<T> MediaInput<T> {
+    /// Each value with its name in prices and receipts.
+    pub fn named(self) -> [(&'static str, T); 4] {
+        [
+            ("image_input", self.image_input),
+            ("video_input", self.video_input),
+            ("cached_audio", self.cached_audio),
+            ("cached_image", self.cached_image),
+        ]
+    }
+
+    /// Converts each value.
+    pub fn map<U>(self, convert: impl Fn(T) -> U) -> MediaInput<U> {
+        MediaInput {
+            image_input: convert(self.image_input),
+            video_input: convert(self.video_input),
+            cached_audio: convert(self.cached_audio),
+            cached_image: convert(self.cached_image),
+        }
+    }
+}
+
+/// One number of a [`Usage`].
+#[derive(Clone, Copy, Debug)]
+pub struct UsageCounter {
+    /// The name of its column in stores and exports.
+    pub name: &'static str,
+    pub get: fn(&Usage) -> u64,
+    /// Saturates.
+    pub set: fn(&mut Usage, u64),
+}
+
+macro_rules! counters {
+    ($usage:ident; $($name:ident: $kind:ty = $place:expr,)+) => {
+        &[$(UsageCounter {
+            name: stringify!($name),
+            get: |$usage| $place.into(),
+            set: |$usage, count| $place = count.try_into().unwrap_or(<$kind>::MAX),
+        },)+]
+    };
 }
 
 /// A provider's class of service, which has rates of its own.
@@ -85,6 +143,27 @@ impl ServiceTier {
 }
 
 impl Usage {
+    /// Every number. A new one needs a row here, and a migration of the usage store and of the export's table.
+    pub const COUNTERS: &[UsageCounter] = counters! {
+        usage;
+        input: u64 = usage.input.0,
+        cached_input: u64 = usage.cached_input.0,
+        cache_write: u64 = usage.cache_write.0,
+        audio_input: u64 = usage.audio_input.0,
+        output: u64 = usage.output.0,
+        reasoning: u64 = usage.reasoning.0,
+        audio_output: u64 = usage.audio_output.0,
+        images: u32 = usage.images,
+        busy_ms: u32 = usage.busy_ms,
+        cache_write_1h: u64 = usage.cache_write_1h.0.0,
+        image_output: u64 = usage.image_output.0.0,
+        web_searches: u32 = usage.web_searches.0,
+        image_input: u32 = usage.media.0.image_input,
+        video_input: u32 = usage.media.0.video_input,
+        cached_audio: u32 = usage.media.0.cached_audio,
+        cached_image: u32 = usage.media.0.cached_image,
+    };
+
     /// Plain tokens, of no special kind.
     #[must_use]
     pub const fn of_text(input: Tokens, output: Tokens) -> Self {
@@ -104,6 +183,7 @@ impl Usage {
             service_tier: Since(None),
             tool_uses: Since(ToolUses::NONE),
             reported_cost: Since(None),
+            media: Since(MediaInput { image_input: 0, video_input: 0, cached_audio: 0, cached_image: 0 }),
         }
     }
 }

@@ -59,6 +59,34 @@ pub fn fill(template: &str, part: &str) -> Option<String> {
     is_safe.then(|| [before, part, after].concat())
 }
 
+/// The name without a final date, such as `-20250101` or `-2025-01-01`; `None` if it has none.
+#[must_use]
+pub fn undated(name: &str) -> Option<&str> {
+    ["-20######", "-20##-##-##"].into_iter().find_map(|shape| without_suffix(name, shape))
+}
+
+/// The name without a final date, `-latest` or a version such as `-0613`; `None` if it has none.
+#[must_use]
+pub fn unversioned(name: &str) -> Option<&str> {
+    undated(name).or_else(|| {
+        ["@20######", "-####", "-latest"].into_iter().find_map(|shape| without_suffix(name, shape))
+    })
+}
+
+/// `name`, and what remains as its tags and versions are removed one by one.
+pub fn with_base_names(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(name), |&name| {
+        name.rsplit_once(':').map(|(base, _tag)| base).or_else(|| unversioned(name))
+    })
+}
+
+/// Each `#` of `shape` stands for a digit.
+fn without_suffix<'a>(name: &'a str, shape: &str) -> Option<&'a str> {
+    let (base, suffix) = name.split_at_checked(name.len().checked_sub(shape.len())?)?;
+    let fits = |(byte, wanted): (u8, u8)| if wanted == b'#' { byte.is_ascii_digit() } else { byte == wanted };
+    suffix.bytes().zip(shape.bytes()).all(fits).then_some(base)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

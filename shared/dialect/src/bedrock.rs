@@ -1,6 +1,7 @@
 //! Amazon Bedrock's `Converse` and `ConverseStream`, by the service model `bedrock-runtime` 2023-09-30 as of December 2026.
 
 mod block;
+pub(crate) mod embed;
 mod read;
 mod write;
 

@@ -40,6 +40,7 @@ pub mod wav;
 
 pub use adapter::{ApiAdapter, StreamTranscoder};
 pub use api::{ClientApi, ClientFormat, ResponseDefaults, StreamTranslator, TranslationError, UrlParams};
+pub use bedrock::embed::{join_embeddings, split_embeddings_call};
 pub use elided::ElidedTexts;
 pub use listed_model::ListedModel;
 pub use mapped::{template_overhead_bytes, write_fields};

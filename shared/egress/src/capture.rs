@@ -68,10 +68,14 @@ impl std::fmt::Debug for Capture {
 impl Capture {
     fn selects(&self, call: &CallHead, now: Mono) -> bool {
         let CaptureSpec { tenant, key, model, .. } = &self.spec;
+        let is_matched = |name: &str| {
+            let parts = call.model.wildcard_prefix().zip(call.wildcard_match.as_deref());
+            parts.is_some_and(|(prefix, part)| name.strip_prefix(prefix) == Some(part))
+        };
         now < self.records_until
             && *tenant == call.tenant
             && key.as_ref().is_none_or(|key| *key == call.key)
-            && model.as_ref().is_none_or(|model| *model == call.model)
+            && model.as_ref().is_none_or(|model| *model == call.model || is_matched(model.as_str()))
     }
 
     fn has_room(&self) -> bool {

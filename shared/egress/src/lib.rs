@@ -31,10 +31,12 @@ mod replica;
 mod serve;
 mod shared_limits;
 mod spans;
+mod split;
 pub mod transport;
 
 pub use body::UpstreamBody;
 pub use call::api::target_of;
+pub use call::headers::via_of_mesh;
 pub use capture::CaptureStore;
 pub use collector::variables::sampled_per_mille;
 pub use collector::{CollectorError, start_tracer};

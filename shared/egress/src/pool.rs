@@ -54,6 +54,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 pub struct EgressOptions {
     /// This node's name, recorded in each hop.
     pub node: Name,
+    /// The entry that the node adds to the header `Via`.
+    pub via: Option<http::HeaderValue>,
     /// TLS trust settings. With `None`, upstreams that use TLS are unreachable.
     pub tls: Option<UpstreamTls>,
     /// Maximum instances tried for one call within one `serve`.
@@ -105,6 +107,7 @@ impl EgressOptions {
     pub fn new(node: Name) -> Self {
         Self {
             node,
+            via: None,
             tls: None,
             attempts: 3,
             max_reply: 32 << 20,
@@ -380,13 +383,17 @@ impl Egress {
     pub fn instances(&self) -> Vec<InstanceStatus> {
         let groups = self.shared.groups.load();
         let status = |member: &Arc<UpstreamInstance>| InstanceStatus {
-            model: member.spec.model.clone(),
+            model: member.model.clone(),
             name: member.spec.name.clone(),
             serving: member.is_in_service(),
             outstanding: member.outstanding(),
             idle: member.idle(),
         };
-        groups.values().flat_map(|group| &group.instances).map(status).collect()
+        let mut all: Vec<_> = groups.values().flat_map(|group| &group.instances).map(status).collect();
+        for named in groups.values().flat_map(InstanceGroup::named_groups) {
+            all.extend(named.instances.iter().filter(|member| !member.is_in_service()).map(status));
+        }
+        all
     }
 }
 
@@ -454,8 +461,8 @@ impl EgressState {
         self.groups.load().get(model).map(|group| Arc::clone(&group.queue))
     }
 
-    pub(crate) fn new_queue(&self) -> SlotQueue {
-        SlotQueue::new(self.host.clone(), self.options.queue_limits, self.options.queue.clone())
+    pub(crate) fn new_queue(&self) -> Arc<SlotQueue> {
+        Arc::new(SlotQueue::new(self.host.clone(), self.options.queue_limits, self.options.queue.clone()))
     }
 
     /// Acquires a slot without regard to the queue, for a call that is next in order.
@@ -465,7 +472,8 @@ impl EgressState {
         for _race in 0..4 {
             let groups = self.groups.load();
             let Some(group) = groups.get(&request.call.model) else { return SlotResult::None };
-            match group.acquire(self, request, rotation, now) {
+            let named = group.of_matched_name(request.call, now);
+            match named.as_deref().unwrap_or(group).acquire(self, request, rotation, now) {
                 Some(SlotResult::Ejected(_)) if !Arc::ptr_eq(&groups, &self.groups.load()) => {}
                 Some(SlotResult::None) if adapters::requested(request.call).is_some() => {
                     return SlotResult::AdapterMissing;

@@ -71,6 +71,9 @@ impl Egress {
         progress: Option<&'a mut CallProgress>,
         is_merged: bool,
     ) -> BoxFuture<'a, CallResult> {
+        if let Some(requests) = crate::split::requests_of(&call, &body) {
+            return Box::pin(self.serve_split(call, requests, progress));
+        }
         if let Some(terms) = call.batch.0
             && !self.shared.options.captures.wants(&call, &self.shared.host)
         {

@@ -203,6 +203,17 @@ impl NodeCredentials {
         self.keyring().authorities.iter().any(|trusted| trusted.as_ref() == authority)
     }
 
+    /// Tells the mesh from others of the same name: a digest of its first trusted CA certificate.
+    #[must_use]
+    pub fn mesh_fingerprint(&self) -> u64 {
+        let keyring = self.keyring();
+        let digest = ring::digest::digest(
+            &ring::digest::SHA256,
+            keyring.authorities.first().map_or(&[], AsRef::as_ref),
+        );
+        digest.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
+    }
+
     /// A secret key for `purpose`, derived from the node's private key with HMAC-SHA256. It changes when that key is replaced.
     #[must_use]
     pub fn derive_key(&self, purpose: &[u8]) -> [u8; 32] {

@@ -1,5 +1,7 @@
 //! The settings outside a route that its rules depend on. Edges and `plan` must read them alike.
 
+use std::borrow::Cow;
+
 use base::ModelName;
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Catalog, Key, Model, ModelRating, Route, RouteTarget};
@@ -27,7 +29,7 @@ pub fn rated_models<'a>(
         let models = group.map_or_else(|| std::slice::from_ref(&target.model), |group| &group.models);
         models.iter().map(move |name| {
             let in_group = scoring.and_then(|scoring| scoring.ratings.get(name)).map(|rating| rating.quality);
-            let own = catalog.models.get(name).and_then(|model| model.policy.registry.quality);
+            let own = catalog.find_model(name.as_str()).and_then(|model| model.policy.registry.quality);
             (name, in_group.or(own).or_else(|| scoring.map(|_scored| ModelRating::default().quality)))
         })
     })
@@ -35,7 +37,7 @@ pub fn rated_models<'a>(
 
 /// The model that `route` wraps: it has the route's name and is among its targets, so clients know it only by the route.
 #[must_use]
-pub fn wrapped_model<'a>(catalog: &'a Catalog, route: &Route) -> Option<&'a Model> {
+pub fn wrapped_model<'a>(catalog: &'a Catalog, route: &Route) -> Option<Cow<'a, Model>> {
     let is_target = || rated_models(catalog, &route.targets).any(|(name, _quality)| *name == route.name);
-    catalog.models.get(&route.name).filter(|_model| is_target())
+    is_target().then(|| catalog.find_model(route.name.as_str())).flatten()
 }

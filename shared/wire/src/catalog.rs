@@ -24,6 +24,7 @@ pub mod guardrail;
 pub mod issuer;
 mod key_lifecycle;
 pub mod mapping;
+pub mod names;
 pub mod network;
 mod object;
 mod operation;

@@ -244,9 +244,27 @@ pub struct ReceiptRouting {
     /// The caller's environment and labels, and the request's tags.
     #[serde(default)]
     pub attributes: Since<3, crate::attributes::Attributes>,
+    /// The request's tags, if `attributes` has fewer because totals are bounded.
+    #[serde(default)]
+    pub all_tags: Since<4, crate::attributes::TextSet>,
+    /// Whether the model had no price and its provider reported no cost. The cost is then an estimate, or zero.
+    #[serde(default)]
+    pub unpriced: Since<4, bool>,
 }
 
 impl Receipt {
+    /// Whether the cost is not exact, because the usage is an estimate or the model had no price.
+    #[must_use]
+    pub fn has_estimated_cost(&self) -> bool {
+        self.estimated || self.routing.unpriced.0
+    }
+
+    /// All tags of the request.
+    #[must_use]
+    pub fn tags(&self) -> &crate::attributes::TextSet {
+        if self.routing.all_tags.is_empty() { &self.routing.attributes.tags } else { &self.routing.all_tags }
+    }
+
     /// The id of the paying tenant.
     #[must_use]
     pub fn tenant_id(&self) -> base::TenantId {

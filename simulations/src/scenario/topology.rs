@@ -393,8 +393,12 @@ impl Topology {
             return Err("topology: a mesh has at least one central node and one edge".to_owned());
         }
         let models = self.models();
+        let is_served = |target: &String| {
+            let prefixes = || models.iter().filter_map(|model| model.strip_suffix('*'));
+            models.contains(target) || prefixes().any(|prefix| target.starts_with(prefix))
+        };
         for (route, targets) in &self.routes {
-            if targets.is_empty() || targets.iter().any(|target| !models.contains(target)) {
+            if targets.is_empty() || !targets.iter().all(is_served) {
                 return Err(format!(
                     "topology.routes.{route}: name models that are served: {}",
                     models.join(", ")

@@ -98,10 +98,13 @@ async fn vanished(world: World) {
     }
     let rate = calls * CENT * 1_000 / u64::try_from(world.now().since(began).as_millis()).unwrap();
     mesh.deployment.machine("edge-eu").unwrap().power_off(PowerLoss::Torn);
-    world.sleep(SECOND).await;
+    // A stop returns the other edge's credit, so what remains is the lost edge's.
+    mesh.deployment.stop("edge-us");
+    world.sleep(10 * SECOND).await;
     let row = mesh.row().await;
-    let idle_at_the_other_edge = LIMIT / 100;
-    let stranded = row.outstanding.saturating_add(row.orphaned).0 - idle_at_the_other_edge;
+    let stranded = row.outstanding.saturating_add(row.orphaned).0;
+    mesh.deployment.start("edge-us");
+    world.sleep(5 * SECOND).await;
     // Demand for the horizon and a grant and sixteen calls, or standing credit; an edge gives back what exceeds that by six tenths.
     let most = (rate * 5 + rate / 2 + 16 * CENT).max(LIMIT / 20) * 16 / 10;
     assert!(stranded <= most, "{stranded} of at most {most}");

@@ -130,7 +130,7 @@ impl ChangeAuthority {
         let scope = if let CatalogObject::Budget(budget) = object { Some(&budget.scope) } else { None };
         let tenant = match (tenant.filter(|tenant| self.reach().includes(tenant)), tenant, scope) {
             (Some(visible), _, _) => visible,
-            (None, _, Some(BudgetScope::Key(key))) => {
+            (None, _, Some(BudgetScope::Key(key) | BudgetScope::KeyModel(base::Only((key, _))))) => {
                 return Err(Denial::hidden(&ObjectId::Key(key.clone())));
             }
             (None, Some(hidden), _) => return Err(Denial::hidden(&ObjectId::Tenant(hidden.clone()))),

@@ -45,7 +45,9 @@ pub(crate) fn tenant_of_scope<'a>(catalog: &'a Catalog, scope: &'a BudgetScope) 
         | BudgetScope::Scenario(tenant, _)
         | BudgetScope::EachUser(tenant, _) => Some(tenant),
         BudgetScope::Model(tenant, _model) => tenant.as_ref(),
-        BudgetScope::Key(key) => catalog.keys.get(key).map(|key| &key.tenant),
+        BudgetScope::Key(key) | BudgetScope::KeyModel(Only((key, _))) => {
+            catalog.keys.get(key).map(|key| &key.tenant)
+        }
         BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Shadow(_) => None,
     }
 }

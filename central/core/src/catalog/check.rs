@@ -398,7 +398,7 @@ impl Checker<'_> {
         }
         for (at, name) in group.models.iter().enumerate() {
             let field = format!("models[{at}]");
-            if !self.catalog.models.contains_key(name) {
+            if self.catalog.find_model(name.as_str()).is_none() {
                 self.add(&id, field, format!("no model {name:?}; a group can only contain models"));
             } else if group.models.iter().take(at).any(|earlier| earlier == name) {
                 self.add(&id, field, format!("{name:?} is in the group already"));
@@ -414,7 +414,7 @@ impl Checker<'_> {
         }
         for (at, target) in route.targets.iter().enumerate() {
             let name = &target.model;
-            if !self.catalog.models.contains_key(name) && !self.catalog.groups.contains_key(name) {
+            if !self.catalog.has_target(name) {
                 let message =
                     format!("no model or group {name:?}; a route's targets must be models or groups");
                 self.add(&id, format!("targets[{at}].model"), message);
@@ -430,7 +430,7 @@ impl Checker<'_> {
             self.add(&id, "stale_if_error_s", format!("must be at most {MAX_STALE_S}, a week"));
         }
         let Some(name) = &route.last_resort else { return };
-        if !self.catalog.models.contains_key(name) {
+        if self.catalog.find_model(name.as_str()).is_none() {
             self.add(
                 &id,
                 "last_resort",
@@ -468,7 +468,7 @@ impl Checker<'_> {
                 format!("tenant {tenant} has no app {app:?}"),
             ),
             BudgetScope::Shadow(model) => {
-                (catalog.models.contains_key(&model.0), "model", format!("no model {:?}", model.0))
+                (catalog.find_model(model.as_str()).is_some(), "model", format!("no model {:?}", model.0))
             }
             BudgetScope::Key(key) => (catalog.keys.contains_key(key), "key", format!("no key {key:?}")),
             BudgetScope::Scenario(tenant, _scenario) => {
@@ -477,11 +477,12 @@ impl Checker<'_> {
             BudgetScope::Model(Some(tenant), _model) if !catalog.tenants.contains_key(tenant) => {
                 (false, "tenant", format!("no tenant {tenant:?}"))
             }
-            BudgetScope::Model(_tenant, model) => (
-                catalog.models.contains_key(model) || catalog.groups.contains_key(model),
-                "model",
-                format!("no model or group {model:?}"),
-            ),
+            BudgetScope::KeyModel(base::Only((key, _model))) if !catalog.keys.contains_key(key) => {
+                (false, "key", format!("no key {key:?}"))
+            }
+            BudgetScope::Model(_, model) | BudgetScope::KeyModel(base::Only((_, model))) => {
+                (catalog.has_target(model), "model", format!("no model or group {model:?}"))
+            }
             BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
                 (catalog.providers.contains_key(provider), "provider", format!("no provider {provider:?}"))
             }

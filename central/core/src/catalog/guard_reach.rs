@@ -14,11 +14,11 @@ pub(crate) fn is_within(catalog: &Catalog, guard: &ExternalGuard, residency: &Re
         provider.is_some_and(|provider| residency.allows(provider.region.as_ref()))
             || model.replicas.iter().any(|replica| residency.allows(&replica.region))
     };
-    residency.regions().is_none() || models_of(catalog, model).into_iter().any(serves)
+    residency.regions().is_none() || models_of(catalog, model).iter().map(AsRef::as_ref).any(serves)
 }
 
 /// The models behind the name of a model, group, route or alias, apart from routing rules.
-pub(super) fn models_of<'a>(catalog: &'a Catalog, name: &'a ModelName) -> Vec<&'a Model> {
+pub(super) fn models_of<'a>(catalog: &'a Catalog, name: &'a ModelName) -> Vec<std::borrow::Cow<'a, Model>> {
     let targets =
         match catalog.routes.values().find(|route| route.name == *name || route.aliases.contains(name)) {
             Some(route) => route.targets.iter().map(|target| &target.model).collect(),
@@ -28,5 +28,5 @@ pub(super) fn models_of<'a>(catalog: &'a Catalog, name: &'a ModelName) -> Vec<&'
         Some(group) => group.models.as_slice(),
         None => std::slice::from_ref(target),
     });
-    members.filter_map(|name| catalog.models.get(name)).collect()
+    members.filter_map(|name| catalog.find_model(name.as_str())).collect()
 }

@@ -162,6 +162,7 @@ pub(super) fn of_budget(budget: &Budget) -> Vec<ObjectId> {
             vec![ObjectId::App(tenant, app)]
         }
         BudgetScope::Shadow(model) => vec![ObjectId::Model(model.0)],
+        BudgetScope::KeyModel(base::Only((key, model))) => vec![ObjectId::Key(key), ObjectId::Model(model)],
         BudgetScope::Key(key) => vec![ObjectId::Key(key)],
         BudgetScope::Model(tenant, model) => {
             tenant.map(ObjectId::Tenant).into_iter().chain([ObjectId::Model(model)]).collect()

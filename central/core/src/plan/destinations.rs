@@ -17,6 +17,8 @@ const MAX_NOTES: usize = 100;
 /// The parts of a configuration that the warnings of many objects depend on.
 pub(super) struct DestinationWarnings<'a> {
     catalog: &'a Catalog,
+    /// The targets that only wildcards define.
+    of_wildcards: BTreeMap<ModelName, Model>,
     /// The routes that have rules. Their conditions are compiled at the first use.
     ruled: Vec<(&'a Route, Vec<Rule>, OnceCell<RuleSet>)>,
     /// Each canary and shadow model, after the model or route whose requests it gets.
@@ -58,7 +60,10 @@ pub(crate) fn forbidden_tools(tenant: &Tenant) -> impl Iterator<Item = ProviderT
 
 impl<'a> DestinationWarnings<'a> {
     pub(super) fn new(catalog: &'a Catalog) -> Self {
-        let mut all = Self { catalog, ruled: Vec::new(), trials: Vec::new(), has_realtime: false };
+        let found = |name: &ModelName| Some((name.clone(), catalog.find_model(name.as_str())?.into_owned()));
+        let of_wildcards = catalog.wildcard_targets().into_iter().filter_map(found).collect();
+        let mut all =
+            Self { catalog, of_wildcards, ruled: Vec::new(), trials: Vec::new(), has_realtime: false };
         for route @ Route { name, policy, .. } in catalog.routes.values() {
             all.trials
                 .extend(policy.shadow.iter().map(|shadow| (name, &shadow.model, RuleException::Shadow)));
@@ -257,7 +262,9 @@ impl<'a> DestinationWarnings<'a> {
     }
 
     fn models<'t>(&'t self, targets: &'t [RouteTarget]) -> impl Iterator<Item = &'t Model> {
-        rated_models(self.catalog, targets).filter_map(|(name, _quality)| self.catalog.models.get(name))
+        rated_models(self.catalog, targets).filter_map(|(name, _quality)| {
+            self.catalog.models.get(name).or_else(|| self.of_wildcards.get(name))
+        })
     }
 }
 

@@ -57,10 +57,13 @@ pub fn find(catalog: &Catalog, kind: &str, names: &[String]) -> Result<BTreeSet<
     }
     let prefix = format!("{singular} ");
     let named = |id: ObjectId| Some((id.to_string().strip_prefix(&prefix)?.to_owned(), id));
+    let of_wildcards = catalog.wildcard_references().into_iter().filter(|name| catalog.has_target(name));
     let all = catalog
         .objects()
         .filter(|one| !accounts::is_limit(one))
-        .filter_map(|one| named(one.id()))
+        .map(|one| one.id())
+        .chain(of_wildcards.map(|name| ObjectId::Model(name.clone())))
+        .filter_map(named)
         .collect_map();
     names.iter().map(|name| find_one(&all, singular, name)).collect()
 }
@@ -121,18 +124,36 @@ pub fn remove(current: &Catalog, ids: &BTreeSet<ObjectId>, context: &PlanContext
     rollouts::catalog::carry_over(&mut next, current, |_all| true);
     let next = context.indexed.successor(next);
     let changes = current.changes_to(&next);
-    let mut faults = if changes.is_empty() { Vec::new() } else { removal_faults(&next, ids) };
+    let mut faults = removal_faults(current, &next, ids);
     let broken = rollouts::catalog::problems(current, &next);
     faults.extend(broken.into_iter().map(|problem| SettingError::unplaced(problem.message)));
-    let notes = if faults.is_empty() { rollouts::catalog::notes(current, &next) } else { Vec::new() };
+    let notes = if faults.is_empty() {
+        [rollouts::catalog::notes(current, &next), super::names::notes(current, &next)].concat()
+    } else {
+        Vec::new()
+    };
     let steps = super::steps(&changes, current, &next, context, true);
     let plan = ChangePlan { base: current.epoch, steps, credentials: Vec::new(), notes };
     ResolvedChange { plan, changes, credentials: Vec::new(), faults, next }
 }
 
-fn removal_faults(next: &crate::catalog::IndexedCatalog, ids: &BTreeSet<ObjectId>) -> Vec<SettingError> {
-    // A route may share its name with a model, which then takes over the references to that name.
-    let is_gone = |id: &&ObjectId| !matches!(id, ObjectId::Route(name) if next.models.get(name).is_some());
+fn removal_faults(
+    current: &Catalog,
+    next: &crate::catalog::IndexedCatalog,
+    ids: &BTreeSet<ObjectId>,
+) -> Vec<SettingError> {
+    // A route may share its name with a model, which then takes over the references to that name. So does the
+    // wildcard of a model.
+    let is_gone = |id: &&ObjectId| match id {
+        ObjectId::Route(name) => !next.models.contains_key(name),
+        ObjectId::Model(name) => {
+            !current.models.get(name).zip(next.find_model(name.as_str())).is_some_and(|(old, new)| {
+                old.provider.is_some()
+                    && (&old.provider, old.upstream_name()) == (&new.provider, new.upstream_name())
+            })
+        }
+        _other => true,
+    };
     let referrers = references::referrers(next, ids.iter().filter(is_gone).map(references::target));
     let mut faults = Vec::new();
     let mut reported = BTreeSet::new();
@@ -170,6 +191,7 @@ pub fn edited_file(
     id: &ObjectId,
     assignments: &[Assignment],
 ) -> Result<SourceFile, String> {
+    let current = &super::with_copy(current, id);
     let object = current.object(id).ok_or_else(|| format!("{id} no longer exists"))?;
     assigned_file(object.kind(), id, yaml::export_item(current, &object), assignments)
 }

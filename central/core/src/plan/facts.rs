@@ -4,28 +4,75 @@
 //! A model keeps its stored facts until it selects other entries or asks for the latest, so applying the same files with
 //! another release changes nothing.
 
+mod copies;
+mod overlay;
 mod report;
 mod source;
-mod targets;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::Feature;
-use wire::catalog::policy::listing::{ANY_NAME, INHERITED, StoredFacts};
+use wire::catalog::names::ModelNames;
+use wire::catalog::policy::listing::{ANY_NAME, INHERITED, ModelFacts, StoredFacts};
 use wire::catalog::{Catalog, CatalogObject, Change, Dialect, Model, ObjectId, Operation, Owner};
 
 use super::PlanContext;
 use crate::model_facts::{self, LATEST};
 use crate::yaml::{ParsedConfig, UNSTATED_REGION};
+pub use copies::stored_copies;
+pub(crate) use copies::with_copy;
 pub(super) use report::{add_known_models, kept_rates_warning, newer_note, problems};
 use source::FactSource;
 
 /// Completes the models that the files define, and those whose provider they change.
 pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig, context: &PlanContext) {
+    fill_unlisted_prices(next, current, context.level);
+    // Single models take entries and settings from completed wildcards.
+    for are_patterns in [true, false] {
+        for model in completed(next, current, parsed, context, are_patterns) {
+            next.apply(Change::Put(CatalogObject::from(model)));
+        }
+    }
+    copies::keep(next, current);
+    overlay::follow_wildcards(next, current, parsed);
+    copies::add(next, context.level, parsed.owners.values().any(|owner| *owner == Some(Owner::Api)));
+}
+
+/// A provider keeps its price for unlisted models, and a new one gets the catalogue's.
+fn fill_unlisted_prices(next: &mut Catalog, current: &Catalog, level: u16) {
+    for changed in current.providers.diff(&next.providers.clone()) {
+        if let Some(provider) = next.providers.get_mut(changed.key)
+            && provider.default_prices.unlisted.is_none()
+            && Feature::DetailedPrices.exists_at(level)
+        {
+            provider.default_prices.unlisted.0 = match changed.old {
+                Some(old) => old.default_prices.unlisted.0.clone(),
+                None => source::unlisted_price(provider),
+            };
+        }
+    }
+}
+
+fn completed(
+    next: &Catalog,
+    current: &Catalog,
+    parsed: &ParsedConfig,
+    context: &PlanContext,
+    are_patterns: bool,
+) -> Vec<Model> {
+    // The single models that this change defines take nothing from each other.
+    let mut others = next.clone();
+    for name in next.models.keys().filter(|name| !name.is_pattern()) {
+        if parsed.owners.contains_key(&ObjectId::Model(name.clone())) {
+            others.models.remove(name);
+        }
+    }
+    let names = ModelNames::of(&others);
     let mut completed = Vec::new();
-    for model in next.models.values() {
+    for model in next.models.values().filter(|model| model.name.is_pattern() == are_patterns) {
         let id = ObjectId::Model(model.name.clone());
         let is_moved = model.stored_facts().is_some()
             && model
@@ -35,26 +82,51 @@ pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig,
         if !parsed.owners.contains_key(&id) && !is_moved {
             continue;
         }
-        let old = current.models.get(&model.name);
+        let copy = model.stored_facts().and_then(|_exported| copies::of_reference(current, &model.name));
+        let old = current.models.get(&model.name).or(copy.as_ref());
         let mut model = model.clone();
+        fill_upstream_name(&mut model, old, &names);
         fill_regions(&mut model, old, context);
         let stated = store(&mut model, None);
         let is_first = stated.is_none() && old.and_then(Model::stored_facts).is_none();
         let lacks_price = is_first && !parsed.names_preset(&id) && is_described_by_hand(&model);
         if Feature::ModelFacts.exists_at(context.level) && !lacks_price {
-            let date = stated.as_ref().map(|stated| stated.date.as_str());
+            // The facts of a model that only its provider's change concerns are the stored ones.
+            let entries = stated
+                .as_ref()
+                .filter(|stated| stated.selector.is_empty())
+                .map(|stated| stated.models.clone());
             let has_own_operations =
                 !parsed.without_operations.contains(&id) || model.operations != [Operation::Chat];
-            model = with_facts(model, old, next, date, has_own_operations);
+            let request = FactRequest {
+                date: stated.as_ref().map(|stated| stated.date.as_str()),
+                entries: entries.unwrap_or_default(),
+                has_own_operations,
+                wildcard: names.wildcard_for(&model),
+                level: context.level,
+            };
+            model = with_facts(model, old, next, request);
+            if stated.is_none() {
+                overlay::complete(&mut model, old, next, &names, parsed);
+            }
         }
         completed.push(model);
     }
-    for model in completed {
-        next.apply(Change::Put(CatalogObject::from(model)));
+    completed
+}
+
+/// A model such as `openai/o3` is the one that its provider's wildcard knows by that name.
+fn fill_upstream_name(model: &mut Model, old: Option<&Model>, names: &ModelNames) {
+    let name = model.name.as_str();
+    let is_its_wildcard = |of: &&Model| {
+        of.provider == model.provider
+            && of.name.covers(name)
+            && of.knows(name)
+            && of.known_models().all(|(upstream, _facts)| upstream != name)
+    };
+    if model.upstream_model.is_none() && old.is_none_or(|old| old.upstream_model.is_some()) {
+        model.upstream_model = names.wildcards().find(is_its_wildcard).and_then(|of| of.upstream_for(name));
     }
-    let is_by_api = parsed.owners.values().any(|owner| *owner == Some(Owner::Api));
-    targets::follow_wildcards(next, current, parsed);
-    targets::add_known_targets(next, current, is_by_api);
 }
 
 fn fill_regions(model: &mut Model, old: Option<&Model>, context: &PlanContext) {
@@ -72,33 +144,60 @@ fn store(model: &mut Model, facts: Option<StoredFacts>) -> Option<Arc<StoredFact
     std::mem::replace(stored, facts.map(Arc::new))
 }
 
-/// `date` is the model's `catalogue_date`, which marks an export.
-fn with_facts(
-    mut model: Model,
-    old: Option<&Model>,
-    next: &Catalog,
-    date: Option<&str>,
-    mut has_own_operations: bool,
-) -> Model {
+/// The inputs of a model's facts, besides its settings.
+struct FactRequest<'a> {
+    /// The model's `catalogue_date`, which marks an export.
+    date: Option<&'a str>,
+    /// Its `catalogue_entries`.
+    entries: BTreeMap<String, ModelFacts>,
+    has_own_operations: bool,
+    wildcard: Option<&'a Model>,
+    level: u16,
+}
+
+fn with_facts(mut model: Model, old: Option<&Model>, next: &Catalog, request: FactRequest<'_>) -> Model {
+    let FactRequest { date, entries, mut has_own_operations, wildcard, level } = request;
     if let Some(old) = old.filter(|_old| date.is_some()) {
         has_own_operations &= !clear_filled(&mut model, old);
     }
     let source = FactSource::of(&model, next);
-    let kept = old.and_then(Model::stored_facts).filter(|stored| stored.selector == source.selector);
-    let facts = match kept {
-        Some(kept) if date == Some(LATEST) => Some(updated(kept, &source)),
+    let kept = old.and_then(Model::stored_facts);
+    let kept = kept.filter(|stored| {
+        stored.selector == source.selector
+            && (!stored.models.is_empty() || model.price.is_some() || date.is_some())
+    });
+    let mut facts = match kept {
+        Some(kept) if date == Some(LATEST) || !entries.is_empty() => Some(updated(kept, &source, level)),
         Some(kept) => Some(kept.clone()),
         None if date.is_none()
             && (is_complete(&model) || old.is_some_and(|old| stays_without(&model, old))) =>
         {
             None
         }
-        None => source.look_up(),
+        None => wildcard.and_then(|of| source.entry_at(of)).or_else(|| source.look_up(level)),
     };
+    for (name, entry) in entries {
+        let facts = facts.get_or_insert_with(|| source.without_entries());
+        date.unwrap_or_default().clone_into(&mut facts.date);
+        let (audio, is_current) =
+            facts.models.get(&name).map_or((None, true), |old| (old.audio, old.is_current));
+        let is_own =
+            if model.name.is_pattern() { model.matched_part(&name).is_some() } else { name == ANY_NAME };
+        let entry = source.fitted(ModelFacts { audio, is_current, ..entry }, level).filter(|_entry| is_own);
+        facts.models.extend(entry.map(|entry| (name, entry)));
+    }
     if let Some(mut facts) = facts {
         facts.filled = fill_fields(&mut model, &facts, has_own_operations);
-        if date.is_some() && old.is_some_and(Model::inherits_settings) {
-            facts.filled.push(INHERITED.to_owned());
+        let is_kept = |mark: &&str| {
+            date.is_some()
+                && old.and_then(Model::stored_facts).is_some_and(|of| of.fills(mark))
+                && (*mark != overlay::SCALED || old.is_some_and(|old| old.price == model.price))
+        };
+        facts.filled.extend(
+            [INHERITED, overlay::DEFINED, overlay::SCALED].into_iter().filter(is_kept).map(str::to_owned),
+        );
+        if !model.has_short_names() {
+            facts.kept.clear();
         }
         if !facts.filled.is_empty() || model.name.is_pattern() || kept.is_some() || date.is_some() {
             store(&mut model, Some(facts));
@@ -128,10 +227,10 @@ fn stays_without(model: &Model, old: &Model) -> bool {
 }
 
 /// The stored facts with this release's, if those are newer. An entry that the catalogue has dropped stays.
-fn updated(kept: &StoredFacts, source: &FactSource) -> StoredFacts {
+fn updated(kept: &StoredFacts, source: &FactSource, level: u16) -> StoredFacts {
     let mut facts = kept.clone();
     if kept.date.as_str() < model_facts::date()
-        && let Some(newer) = source.look_up()
+        && let Some(newer) = source.look_up(level)
     {
         facts.date = newer.date;
         facts.models.extend(newer.models);
@@ -141,8 +240,7 @@ fn updated(kept: &StoredFacts, source: &FactSource) -> StoredFacts {
 
 /// Removes the values that an export only repeats from the catalogue. Returns whether `operations` is one of them.
 fn clear_filled(model: &mut Model, old: &Model) -> bool {
-    let was_filled =
-        |name: &str| old.stored_facts().is_some_and(|of| of.filled.iter().any(|one| one == name));
+    let was_filled = |name: &str| old.stored_facts().is_some_and(|of| of.fills(name));
     if was_filled("price") && model.price == old.price {
         model.price = None;
     }

@@ -58,7 +58,9 @@ fn smallest(next: &Catalog) -> Vec<Budget> {
 
 fn class(budget: &Budget) -> BudgetClass {
     let models = match &budget.scope {
-        BudgetScope::Model(_tenant, name) => Some(BudgetScope::Model(None, name.clone())),
+        BudgetScope::Model(_, name) | BudgetScope::KeyModel(base::Only((_, name))) => {
+            Some(BudgetScope::Model(None, name.clone()))
+        }
         BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Shadow(_) => {
             Some(budget.scope.clone())
         }
@@ -84,7 +86,7 @@ fn hold(model: &Model, unit: Unit) -> Option<u64> {
     match unit {
         Unit::Tokens | Unit::OutputTokens => Some(output.0),
         Unit::NanoUsd => {
-            let price = model.price.as_ref()?.versions.last()?;
+            let price = model.price.as_ref()?.versions.iter().rfind(|one| one.hours.is_empty())?;
             let fixed = price.upper_bound(&Usage::default());
             Some(price.upper_bound(&Usage { output, ..Usage::default() }).0.saturating_sub(fixed.0))
         }

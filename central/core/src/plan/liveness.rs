@@ -76,7 +76,9 @@ fn members<'a>(name: &'a ModelName, next: &'a Catalog) -> &'a [ModelName] {
 
 /// Whether these models and groups have models, and none of them is live.
 fn is_empty<'a>(names: impl Iterator<Item = &'a ModelName>, next: &'a Catalog) -> bool {
-    let mut models =
-        names.flat_map(|name| members(name, next)).filter_map(|name| next.models.get(name)).peekable();
+    let mut models = names
+        .flat_map(|name| members(name, next))
+        .filter_map(|name| next.find_model(name.as_str()))
+        .peekable();
     models.peek().is_some() && models.all(|model| model.not_live().is_some())
 }

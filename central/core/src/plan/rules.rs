@@ -24,7 +24,7 @@ type BlockedRule = (Name, Vec<ModelName>, &'static str);
 /// The rules of `next` that name a removed model or group.
 pub(super) fn broken_by(removed: &ObjectId, next: &Catalog) -> Vec<String> {
     let (ObjectId::Model(name) | ObjectId::Group(name)) = removed else { return Vec::new() };
-    if next.models.contains_key(name) || next.groups.contains_key(name) {
+    if next.has_target(name) {
         return Vec::new();
     }
     let rules = next.routes.values().flat_map(|route| {

@@ -22,7 +22,9 @@ pub(super) struct WarningCache {
 impl WarningCache {
     fn models_of(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
         let models = match &budget.scope {
-            BudgetScope::Model(_tenant, name) => Some(BudgetScope::Model(None, name.clone())),
+            BudgetScope::Model(_, name) | BudgetScope::KeyModel(base::Only((_, name))) => {
+                Some(BudgetScope::Model(None, name.clone()))
+            }
             BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Shadow(_) => {
                 Some(budget.scope.clone())
             }
@@ -55,7 +57,9 @@ pub(super) fn for_object(
                 .collect()
         }
         CatalogObject::Budget(budget) => {
-            cache.models_of(budget, next).into_iter().chain(cache.holds.of_budget(budget, next)).collect()
+            let warnings =
+                cache.models_of(budget, next).into_iter().chain(cache.holds.of_budget(budget, next));
+            warnings.chain(unlisted_model_warning(budget, next)).collect()
         }
         CatalogObject::Tenant(tenant) => {
             let steering = &tenant.steering;
@@ -86,6 +90,14 @@ pub(super) fn for_object(
         | CatalogObject::Guardrail(_)
         | CatalogObject::Prompt(_) => Vec::new(),
     }
+}
+
+/// A wildcard takes any name after its prefix, so a mistyped one gives a budget that limits nothing.
+fn unlisted_model_warning(budget: &Budget, next: &Catalog) -> Option<String> {
+    let name = budget.scope.model().filter(|name| !next.models.contains_key(*name))?;
+    let model = next.find_model(name.as_str())?;
+    let is_unlisted = model.stored_facts()?.entry(model.upstream_name()).is_none();
+    is_unlisted.then(|| format!("the catalogue does not list {name}; check its spelling"))
 }
 
 /// Tokenizer files of the same name may differ between edges, which then take different holds for the same call.
@@ -128,11 +140,7 @@ pub(super) fn repricing_warning(old: &Model, new: &Model) -> Option<String> {
     let old = old.price.as_ref()?;
     let new = new.price.as_ref()?;
     let listed = old.versions.len().max(new.versions.len()) > 1;
-    let is_retained = |version: &&PriceVersion| {
-        new.versions.iter().all(|next| next.from != version.from || next == *version)
-            && new.versions.iter().any(|next| next.from == version.from)
-    };
-    let changed = old.versions.iter().find(|version| !is_retained(version)).filter(|_| listed);
+    let changed = old.versions.iter().find(|version| !new.versions.contains(version)).filter(|_| listed);
     changed.map(|_version| {
         "a price version is changed or removed: existing receipts keep their cost and cannot be recomputed; \
          add a version with a later `from` instead"
@@ -153,10 +161,10 @@ fn unreachable_replicas<'a>(
 }
 
 fn budgets_of(model: &Model, next: &Catalog) -> Option<String> {
-    refusal_reason(model, Unit::NanoUsd).or_else(|| refusal_reason(model, Unit::Tokens))?;
+    refusal_reason(model, Unit::NanoUsd, next).or_else(|| refusal_reason(model, Unit::Tokens, next))?;
     let budgets = next.budgets.values().filter(|budget| may_pay(budget, model, next));
     let mut unpaid = budgets
-        .filter_map(|budget| Some((budget.name.as_str(), refusal_reason(model, budget.unit)?)))
+        .filter_map(|budget| Some((budget.name.as_str(), refusal_reason(model, budget.unit, next)?)))
         .peekable();
     let (_first, reason) = *unpaid.peek()?;
     let same = unpaid.filter(|(_name, other)| *other == reason).map(|(name, _what)| name);
@@ -168,7 +176,7 @@ fn models_of(budget: &Budget, next: &Catalog) -> Option<String> {
         .models
         .values()
         .filter(|model| may_pay(budget, model, next))
-        .filter_map(|model| Some((model.name.as_str(), refusal_reason(model, budget.unit)?)))
+        .filter_map(|model| Some((model.name.as_str(), refusal_reason(model, budget.unit, next)?)))
         .collect();
     let (_first, reason) = unpaid.first()?;
     let same = unpaid.iter().filter(|(_name, other)| other == reason).map(|(name, _what)| *name);
@@ -178,9 +186,9 @@ fn models_of(budget: &Budget, next: &Catalog) -> Option<String> {
 /// Whether a budget pays for some calls that the model serves.
 pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
     match &budget.scope {
-        BudgetScope::Model(_tenant, name) => {
+        BudgetScope::Model(_, name) | BudgetScope::KeyModel(base::Only((_, name))) => {
             *name == model.name
-                || (name.is_pattern() && next.wildcard_of(model).is_some_and(|of| of.name == *name))
+                || (name.is_pattern() && next.models.get(name).is_some_and(|of| of.is_refined_by(model)))
                 || next.groups.get(name).is_some_and(|group| group.models.contains(&model.name))
         }
         BudgetScope::Shadow(name) => name.0 == model.name,
@@ -196,9 +204,12 @@ pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
 }
 
 /// Describes the calls of the model that a budget of this unit rejects regardless of its balance.
-fn refusal_reason(model: &Model, unit: Unit) -> Option<&'static str> {
+fn refusal_reason(model: &Model, unit: Unit, next: &Catalog) -> Option<&'static str> {
     // The known models of a wildcard have their own prices and bounds.
-    if model.price.is_none() && model.has_prices() {
+    let provider = model.provider.as_ref().and_then(|name| next.providers.get(name));
+    if model.price.is_none()
+        && (model.has_prices() || provider.is_some_and(|of| model.estimated_price(of).is_some()))
+    {
         return None;
     }
     let chats = model.operations.contains(&Operation::Chat);

@@ -226,7 +226,33 @@ impl ReplicatedState {
         };
         let problems = next.problems().iter().cloned().chain(missing_credentials(next, sealed));
         let faults = problems.map(|problem| problem.to_string()).chain(unknown);
-        faults.chain(self.revocation_errors(next)).chain(self.shadowing_errors(next)).collect()
+        faults
+            .chain(self.revocation_errors(next))
+            .chain(self.shadowing_errors(next))
+            .chain(self.model_level_errors(next))
+            .collect()
+    }
+
+    /// Nodes of earlier releases reject these settings too, although they can decode them.
+    fn model_level_errors(&self, next: &Catalog) -> Vec<String> {
+        use base::Feature::{DetailedPrices, WildcardReferences};
+        use wire::catalog::{Dialect, Operation};
+        let mut errors = Vec::new();
+        if !self.supports(WildcardReferences) && next.models.keys().any(ModelName::is_pattern) {
+            let names = next.wildcard_references().into_iter().filter(|name| next.has_target(name));
+            errors.extend(names.map(|name| {
+                WildcardReferences.upgrade_message(&format!("naming {name} without defining it"))
+            }));
+        }
+        if !self.supports(DetailedPrices) {
+            let embedding = next.models.values().filter(|model| {
+                model.dialect == Dialect::Bedrock && model.operations.contains(&Operation::Embeddings)
+            });
+            errors.extend(embedding.map(|model| {
+                DetailedPrices.upgrade_message(&format!("model {}: `embeddings` at Bedrock", model.name))
+            }));
+        }
+        errors
     }
 
     /// Nodes of the first release reject a route with a model's name, and all members must reach the same state.

@@ -1,7 +1,7 @@
 //! Applies changes of minted keys and their budgets, which begin no epoch.
 
 use base::Feature;
-use wire::catalog::{BudgetScope, Catalog, Change, ObjectId};
+use wire::catalog::{Catalog, Change, ObjectId};
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
 use crate::keys::{KeyChange, KeyRecords};
@@ -54,7 +54,7 @@ impl ReplicatedState {
             // No later key gets the spending of a deleted one.
             let removed = old.budgets.diff(&self.catalog.budgets).filter_map(|budget| budget.old);
             for budget in removed {
-                if matches!(&budget.scope, BudgetScope::Key(key) if !self.catalog.keys.contains_key(key)) {
+                if budget.scope.key().is_some_and(|key| !self.catalog.keys.contains_key(key)) {
                     self.ledger.discard_budget(budget.id);
                 }
             }
@@ -71,8 +71,7 @@ impl ReplicatedState {
             match (next.budgets.get_mut(name), self.catalog.budgets.get(name)) {
                 (Some(budget), _before) => {
                     // An epoch that removed an earlier key of this name, perhaps another tenant's, kept its budget's ID.
-                    if matches!(&budget.scope, BudgetScope::Key(key) if !self.catalog.keys.contains_key(key))
-                    {
+                    if budget.scope.key().is_some_and(|key| !self.catalog.keys.contains_key(key)) {
                         budget_ids.forget(budget);
                     }
                     budget.id = budget_ids.id_for(budget);

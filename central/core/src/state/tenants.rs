@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use base::{Epoch, Feature, KeyHash, Name, TenantId, TenantName, WallMs};
-use wire::catalog::{BudgetScope, Catalog, CatalogObject, Change};
+use wire::catalog::{Catalog, CatalogObject, Change};
 use wire::ledger::Receipt;
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
@@ -101,7 +101,7 @@ impl ReplicatedState {
         self.console_sessions.end_within(deleted);
         let keys = self.former_keys(deleted);
         for identity in self.budgets.given.clone().keys() {
-            let is_ended = if let BudgetScope::Key(key) = &identity.1 {
+            let is_ended = if let Some(key) = identity.1.key() {
                 keys.contains(key)
             } else {
                 tenant_of_scope(&self.catalog, &identity.1).is_some_and(|tenant| deleted.contains(tenant))

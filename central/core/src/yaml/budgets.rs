@@ -191,6 +191,7 @@ fn call_scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
     match (tenant?, app?, key?, scenario?, model?, provider?) {
         (Some(tenant), None, None, None, None, None) => Some(BudgetScope::Tenant(tenant)),
         (Some(tenant), Some(app), None, None, None, None) => Some(BudgetScope::App(tenant, app)),
+        (None, None, Some(key), None, Some(model), None) => Some(BudgetScope::KeyModel((key, model).into())),
         (None, None, Some(key), None, None, None) => Some(BudgetScope::Key(key)),
         (Some(tenant), None, None, Some(scenario), None, None) => {
             Some(BudgetScope::Scenario(tenant, scenario))
@@ -199,7 +200,7 @@ fn call_scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
         (None, None, None, None, None, Some(provider)) => Some(BudgetScope::Provider(provider)),
         _other => {
             let message = "set the budget's scope: `tenant`; or `tenant` and `app`; or `tenant` and `scenario`; or `key` \
-                        alone; or `model`, with or without `tenant`; or `provider` alone";
+                        alone; or `model`, alone or with `tenant` or `key`; or `provider` alone";
             fields.missing("tenant", message);
             None
         }

@@ -68,6 +68,7 @@ fn budget_json(budget: &Budget) -> Value {
     let mut form = match &budget.scope {
         BudgetScope::Tenant(tenant) => json!({ "tenant": tenant }),
         BudgetScope::App(tenant, app) => json!({ "tenant": tenant, "app": app }),
+        BudgetScope::KeyModel(base::Only((key, model))) => json!({ "key": key, "model": model }),
         BudgetScope::Key(key) => json!({ "key": key }),
         BudgetScope::Scenario(tenant, scenario) => json!({ "tenant": tenant, "scenario": scenario }),
         BudgetScope::Model(tenant, model) => json!({ "tenant": tenant, "model": model }),

@@ -4,14 +4,20 @@ use std::collections::BTreeMap;
 
 use rules::Parameter;
 use settings::{FieldReader, SettingValue, text};
-use wire::catalog::policy::listing::{CatalogueUse, StoredFacts};
+use wire::catalog::policy::listing::{CatalogueUse, ModelFacts, StoredFacts};
 use wire::catalog::{GUARDED_FIELDS, TIER_FIELDS};
 
 use super::overrides::{set_value, unprotected_field};
-use super::scalar::FLAG;
-use super::shape::TEXT;
+use super::scalar::{FLAG, TOKEN_COUNT};
+use super::shape::Shape::List;
+use super::shape::{ANY, TEXT};
 use super::values::template_json;
+use super::{models, prices};
+use crate::collect::CollectOrdered as _;
 use crate::model_facts::{self, LATEST, NONE, SELF_HOSTED};
+
+/// Maximum entries in one change of a model. The largest service lists about 700.
+const MAX_ENTRIES: usize = 10_000;
 
 /// Request fields that add input or fees which no hold would cover.
 const UNBOUNDED_FIELDS: [&str; 7] =
@@ -28,12 +34,47 @@ section! {
     /// unchanged.
     stored "catalogue_date": custom(
         TEXT,
-        fields.optional("catalogue_date", stated_date),
+        stated_facts(fields),
         |facts| facts.as_ref().map(|facts| &facts.date)
     );
+    /// Entries to store, each with `name`, `price`, `operations`, `context` and `output_cap`. `portolan models prices update
+    /// --from` writes this field, and exports leave it out.
+    "catalogue_entries": manual(List(&ANY));
 }
 
-/// Facts that have only a date. Planning replaces them.
+/// The date and the new entries that a file states. Planning merges them with the stored facts.
+fn stated_facts(fields: &mut FieldReader<'_, '_>) -> Option<Option<StoredFacts>> {
+    let facts = fields.optional("catalogue_date", stated_date);
+    let entries = fields.mappings("catalogue_entries", entry)?;
+    let facts = facts?;
+    if !entries.is_empty() && facts.as_ref().is_none_or(|facts| facts.date == LATEST) {
+        fields.invalid("catalogue_entries", "needs the date of its source as `catalogue_date`");
+    } else if entries.len() > MAX_ENTRIES {
+        fields.invalid("catalogue_entries", format!("may have at most {MAX_ENTRIES} items"));
+    }
+    Some(facts.map(|facts| StoredFacts { models: entries.into_iter().collect_map(), ..facts }))
+}
+
+fn entry(fields: &mut FieldReader<'_, '_>) -> Option<(String, ModelFacts)> {
+    let name = fields.required("name", settings::word::<base::ModelName>);
+    let operations = fields.list("operations", models::OPERATION.parse).map(Option::unwrap_or_default);
+    let context = fields.optional("context", TOKEN_COUNT.parse);
+    let output_cap = fields.optional("output_cap", TOKEN_COUNT.parse);
+    let price = prices::read(fields, operations.as_deref().is_some_and(models::generates_text))?;
+    if price.is_none() {
+        fields.missing("price", "is required; add it");
+    }
+    let facts = ModelFacts {
+        price: price?,
+        context: context?,
+        output_cap: output_cap?,
+        audio: None,
+        operations: operations?,
+        is_current: true,
+    };
+    Some((name?.to_string(), facts))
+}
+
 fn stated_date(value: &SettingValue) -> Result<StoredFacts, String> {
     let date = text(value)?;
     if date != LATEST && date.parse::<jiff::civil::Date>().is_err() {

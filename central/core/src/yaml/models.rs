@@ -186,7 +186,7 @@ fn default_operation(dialect: Option<Dialect>) -> Operation {
     }
 }
 
-fn generates_text(operations: &[Operation]) -> bool {
+pub(super) fn generates_text(operations: &[Operation]) -> bool {
     operations.iter().any(|one| one.is_capped() || *one == Operation::Realtime)
 }
 

@@ -124,10 +124,23 @@ ark:
   request: &versioned_root
     chat_path: /chat/completions
     embeddings_path: /embeddings
+    # The default paths would add a second version. Not every service with such a root has all of these operations.
+    paths:
+      completions: /completions
+      rerank: /rerank
+      images: /images/generations
+      image_edits: /images/edits
+      transcriptions: /audio/transcriptions
+      speech: /audio/speech
     cap_field: max_tokens
 zhipu: {base_url: "https://open.bigmodel.cn/api/paas/v4", request: *versioned_root, traits: {service: zhipu}}
 zai: {base_url: "https://api.z.ai/api/paas/v4", request: *versioned_root, traits: {service: zhipu}}
-xai: {base_url: "https://api.x.ai"}
+xai:
+  base_url: https://api.x.ai
+  # Only its Responses API runs hosted tools.
+  apis: {responses: {request: {remove: [metadata]}}}
+  # A search of X is billed for each post and profile that it returns, so no fee for a call covers it.
+  from_level_3: {default_prices: {web_search: 0.005, tools: {code_execution: 0.005, file_search: 0.0025}}}
 minimax: {base_url: "https://api.minimax.io"}
 cerebras: {base_url: "https://api.cerebras.ai"}
 deepinfra: {base_url: "https://api.deepinfra.com/v1/openai", request: *versioned_root}

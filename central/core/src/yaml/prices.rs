@@ -5,28 +5,33 @@
 //! omission. A service tier is a multiple of the standard token rates, or has its own token rates.
 
 use base::{
-    ExtraPrices, HostedTool, LongInputTier, NanoUsd, Price, PriceVersion, Rates, ServicePrice, ServiceTier,
-    Since, Tokens, WallMs,
+    ExtraPrices, HostedTool, LongInputTier, MediaInput, NanoUsd, Price, PriceHours, PriceVersion, Rates,
+    ServicePrice, ServiceTier, Since, Tokens, WallMs,
 };
 use jiff::Timestamp;
 use serde_json::{Map, Value as Json, json};
 use settings::{FieldReader, SettingValue, decimal, dollars, flag, number, text, whole};
 use wire::catalog::DefaultPrices;
 
-use super::shape::Shape::{Defined, List, Object, Required};
+use super::shape::Shape::{AnyOf, Defined, List, Object, Required};
 use super::shape::{BOOLEAN, DECIMAL, Field, INTEGER, Shape, TEXT};
 use crate::collect::CollectOrdered as _;
+use crate::model_facts::NONE;
 
 /// The largest multiple of the standard rates, in thousandths. It catches a percentage written for a factor.
 const MAX_FACTOR_PER_MILLE: u64 = 20_000;
 
 /// The fields of [`own_rates`].
-const RATE_FIELDS: [&str; 14] = [
+const RATE_FIELDS: [&str; 18] = [
     "input",
     "output",
     "cached_input",
     "cache_write",
     "audio_input",
+    "image_input",
+    "video_input",
+    "cached_audio",
+    "cached_image",
     "reasoning",
     "audio_output",
     "cache_write_1h",
@@ -43,6 +48,9 @@ pub(super) const SHAPE: Shape = Defined(
     &Object(fields! {
         /// The time at which this version of the price takes effect, in RFC 3339. Default: always.
         "from": TEXT;
+        /// The only hours in which this version applies, in UTC, such as `[mon-fri 16:30-00:30, sat-sun]`. It follows the
+        /// version for the other hours. Default: all.
+        "hours": List(&TEXT);
         /// Input tokens.
         "input": Required(&DECIMAL);
         ..OTHER_RATES;
@@ -66,13 +74,17 @@ const OTHER_RATES: &[Field] = fields! {
     "cache_write_1h": DECIMAL;
     /// Audio input tokens. Default: `input`.
     "audio_input": DECIMAL;
+    /// Input tokens of images or of video. Default: `input`.
+    "image_input" | "video_input": DECIMAL;
+    /// Cached tokens of audio or of images. Default: `cached_input`.
+    "cached_audio" | "cached_image": DECIMAL;
     /// Output tokens. Required for `chat`, `completions` and `realtime`. Default: `0`.
     "output": DECIMAL;
     /// Reasoning tokens. Default: `output`.
     "reasoning": DECIMAL;
     /// Audio output tokens. Default: `output`.
     "audio_output": DECIMAL;
-    /// Tokens of generated images. Default: `output`.
+    /// Tokens of generated images or video. Default: `output`.
     "image_output": DECIMAL;
     /// Per image in the request. For `images` and `image_edits`, per image requested. Default: `0`.
     "image": DECIMAL;
@@ -88,7 +100,7 @@ const EXTRAS: &[Field] = fields! {
     /// Dollars per use of the provider's hosted tools.
     "tools": TOOL_PRICES;
     /// Charge the cost that a response reports, such as `usage.cost`. The rates still decide the hold, and the charge of
-    /// a response without a cost. Default: `false`.
+    /// a response without a cost. Default: `true`, except for a price that you set.
     "reported_cost": BOOLEAN;
 };
 
@@ -146,6 +158,9 @@ pub(super) const DEFAULTS: Shape = Object(fields! {
     /// Dollars per search.
     "web_search": DECIMAL;
     ..EXTRAS;
+    /// The estimated price of models that have none, or `none` to let strict budgets refuse them. Default: unchanged; for a
+    /// new provider, that of its dearest ordinary model.
+    "unlisted": AnyOf(&[SHAPE, TEXT]);
     /// Service tiers, as `{flex: {times: 0.5}}`.
     "service_tiers": Object(fields! {
         /// The price of this tier.
@@ -159,7 +174,16 @@ pub(super) const DEFAULTS: Shape = Object(fields! {
 /// Parses a model's `price`. The inner `None` means absent, the outer invalid.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<Option<Price>> {
     let versions = fields.one_or_more("price", |price| version(price, generates_text))?;
-    if !versions.is_sorted_by(|one, next| one.from < next.from) {
+    if versions.first().is_some_and(|first| !first.hours.is_empty()) {
+        fields.invalid(
+            "price",
+            "begins with a version that has `hours`; put the one for the other hours first",
+        );
+        return None;
+    }
+    if !versions
+        .is_sorted_by(|one, next| one.from < next.from || (one.from == next.from && !next.hours.is_empty()))
+    {
         fields.invalid("price", "has versions out of order; sort them by `from`, each with a different time");
         return None;
     }
@@ -177,6 +201,7 @@ pub(crate) fn parse(price: &str) -> Option<Price> {
 
 fn version(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<PriceVersion> {
     let from = fields.or("from", instant, WallMs::default());
+    let hours = fields.list("hours", |value| text(value)?.parse::<PriceHours>().map_err(str::to_owned));
     let own = own_rates(fields, generates_text, &Rates::default());
     let (rates, tiers) = own.clone().unwrap_or_default();
     let standard = PriceVersion { rates, tiers, ..PriceVersion::default() };
@@ -189,6 +214,7 @@ fn version(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<Pri
     own?;
     Some(PriceVersion {
         from: from?,
+        hours: Since(hours?.unwrap_or_default()),
         service_tiers: Since(services?.unwrap_or_default()),
         extras: Since(extras?),
         ..standard
@@ -208,6 +234,7 @@ fn extras(fields: &mut FieldReader<'_, '_>) -> Option<ExtraPrices> {
     Some(ExtraPrices {
         tools: fees.filter_map(|(tool, fee)| Some((tool, fee?))).collect_map(),
         reported_cost: reported_cost?,
+        is_estimate: false,
     })
 }
 
@@ -258,13 +285,22 @@ pub(super) fn read_defaults(fields: &mut FieldReader<'_, '_>) -> Option<DefaultP
                 fields.mapping(tier.as_str(), |of| Some((tier, of.required("times", factor)?)))
             })
         });
+        let unlisted = unlisted_price(fields);
         Some(DefaultPrices {
+            unlisted: Since(unlisted?),
             service_tiers: tiers?.into_iter().flatten().collect_map(),
             web_search: web_search?,
             extras: Since(extras?),
         })
     };
     fields.mapping("default_prices", read).map(Option::unwrap_or_default)
+}
+
+fn unlisted_price(fields: &mut FieldReader<'_, '_>) -> Option<Option<Price>> {
+    if fields.or("unlisted", |value| Ok(text(value).is_ok_and(|word| word == NONE)), false)? {
+        return Some(Some(Price::default()));
+    }
+    fields.mapping("unlisted", |price| Some(Price { versions: vec![version(price, true)?] }))
 }
 
 /// A factor, in thousandths.
@@ -318,6 +354,8 @@ fn rates(
     let cached_input = kind("cached_input", below.cached_input);
     let cache_write = kind("cache_write", below.cache_write);
     let audio_input = kind("audio_input", below.audio_input);
+    let [image_input, video_input, cached_audio, cached_image] =
+        below.media.0.named().map(|(name, below)| kind(name, below));
     let reasoning = kind("reasoning", below.reasoning);
     let audio_output = kind("audio_output", below.audio_output);
     let cache_write_1h = kind("cache_write_1h", below.cache_write_1h.0);
@@ -340,6 +378,12 @@ fn rates(
         cache_write_1h: Since(cache_write_1h?),
         image_output: Since(image_output?),
         web_search: Since(web_search?),
+        media: Since(MediaInput {
+            image_input: image_input?,
+            video_input: video_input?,
+            cached_audio: cached_audio?,
+            cached_image: cached_image?,
+        }),
     })
 }
 
@@ -365,6 +409,9 @@ fn version_json(version: &PriceVersion) -> Json {
     if version.from > WallMs::default() {
         exported.insert("from".to_owned(), instant_json(version.from));
     }
+    if !version.hours.is_empty() {
+        exported.insert("hours".to_owned(), version.hours.iter().map(ToString::to_string).collect());
+    }
     exported.extend(extras_json(&version.extras));
     if !version.service_tiers.is_empty() {
         let entry =
@@ -382,6 +429,11 @@ pub(super) fn defaults_json(of: &DefaultPrices) -> Option<Json> {
     let tiers = (!of.service_tiers.is_empty()).then(|| of.service_tiers.iter().map(entry).collect::<Json>());
     let mut exported = json!({"service_tiers": tiers, "web_search": of.web_search.map(decimal::text)});
     exported.as_object_mut()?.extend(extras_json(&of.extras));
+    let unlisted = of
+        .unlisted
+        .as_ref()
+        .map(|price| if price.versions.is_empty() { json!(NONE) } else { to_json(price) });
+    exported.as_object_mut()?.extend(unlisted.map(|price| ("unlisted".to_owned(), price)));
     (*of != DefaultPrices::default()).then_some(exported)
 }
 
@@ -425,7 +477,7 @@ fn rates_json(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
         ("call", piece(rates.call, inherited.call)),
         ("web_search", rates.web_search.0),
     ];
-    let given = given.into_iter().filter_map(|(name, rate)| Some((name, rate?)));
+    let given = given.into_iter().chain(rates.media.0.named()).filter_map(|(name, rate)| Some((name, rate?)));
     given.map(|(name, rate)| (name.to_owned(), json!(decimal::text(rate)))).collect()
 }
 

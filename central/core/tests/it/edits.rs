@@ -3,7 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 use central_core::plan::{PlanContext, edit};
-use wire::catalog::Catalog;
+use serde_json::Value;
+use wire::catalog::{Catalog, ObjectId};
 
 use super::files::{applied, faults, resolved};
 
@@ -116,4 +117,87 @@ fn an_assignment_that_does_not_fit_is_refused_with_the_reason() {
         let error = set(&catalog, kind, name, &[field]).unwrap_err();
         assert!(error.contains(reason) && !error.contains("hunter2"), "{field}: {error}");
     }
+}
+
+fn fields_of(catalog: &Catalog, id: &ObjectId) -> Value {
+    let text = edit::edited_file(catalog, id, &[]).unwrap().text;
+    serde_json::from_str::<Vec<Value>>(text.split_once(": ").unwrap().1).unwrap().remove(0)
+}
+
+/// Each field of `value` outside lists, with another value for it.
+fn changed_fields(path: &str, value: &Value) -> Vec<(String, String)> {
+    let other = match value {
+        Value::Object(fields) => {
+            return fields
+                .iter()
+                .flat_map(|(name, value)| changed_fields(&format!("{path}.{name}"), value))
+                .collect();
+        }
+        Value::Bool(flag) => (!flag).to_string(),
+        Value::Number(number) => (number.as_u64().unwrap_or(0) + 1).to_string(),
+        Value::String(text) => Value::from(format!("{text}1")).to_string(),
+        Value::Null | Value::Array(_) => return Vec::new(),
+    };
+    vec![(path.trim_start_matches('.').to_owned(), other)]
+}
+
+#[test]
+fn an_edit_of_any_field_changes_no_other() {
+    let export: Value =
+        serde_json::from_str(include_str!("../../../../tests/compat/level-3/export.json")).unwrap();
+    let mut catalog = catalog();
+    let mut edited = std::collections::BTreeSet::new();
+    let mut side_effects = Vec::new();
+    // The objects of a released configuration that need no credential.
+    for list in [
+        "tenants",
+        "apps",
+        "models",
+        "groups",
+        "routes",
+        "issuers",
+        "role_bindings",
+        "regions",
+        "guardrails",
+        "prompts",
+    ] {
+        for object in export[list].as_array().unwrap().iter().take(6) {
+            let text = format!("{list}: [{object}]");
+            if faults(&catalog, &text).is_empty() {
+                catalog = Catalog::clone(&resolved(&catalog, &text, false).next);
+            }
+        }
+    }
+    let wildcard = "models: [{name: 'v/*', provider: vendor, catalogue: openai}, {name: v/gpt-4o, upstream_model: gpt-4o, provider: vendor}]";
+    let others = "
+apps: [{tenant: acme, name: limited, limits: {concurrency: 3, streams: 2}}]
+groups: [{name: g, models: [v/gpt-4o], strategy: cheapest, latency_budget_ms: 800}]
+routes: [{name: r, targets: [g], cache: {ttl_s: 600}, stale_if_error_s: 9}]
+issuers: [{name: i, url: 'https://i.test', refresh_s: 600}, {name: i1, url: 'https://j.test'}]
+role_bindings: [{name: b, role: viewer, issuer: i, groups: [all]}]";
+    for text in [wildcard, others] {
+        assert_eq!(faults(&catalog, text), [""; 0]);
+        catalog = Catalog::clone(&resolved(&catalog, text, false).next);
+    }
+    for object in catalog.objects() {
+        let id = object.id();
+        for (path, value) in changed_fields("", &fields_of(&catalog, &id)) {
+            let assignment = format!("{path}={value}").parse().ok();
+            let file = assignment.and_then(|one| edit::edited_file(&catalog, &id, &[one]).ok());
+            let Some(file) = file.filter(|file| faults(&catalog, &file.text).is_empty()) else { continue };
+            let next = resolved(&catalog, &file.text, false).next;
+            let others = |of: &Catalog| {
+                let mut fields = fields_of(of, &id);
+                fields.as_object_mut().unwrap().shift_remove(path.split('.').next().unwrap());
+                fields
+            };
+            // The catalogue's facts follow the upstream model.
+            if others(&catalog) != others(&next) && path != "upstream_model" {
+                side_effects.push(format!("{id}: {path}"));
+            }
+            edited.insert(object.kind().as_str());
+        }
+    }
+    assert_eq!(side_effects, [""; 0]);
+    assert!(edited.len() >= 12, "{edited:?}");
 }

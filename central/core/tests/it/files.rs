@@ -352,6 +352,9 @@ fn a_price(amount: u64, number: u32, flag: bool) -> Price {
         second: NanoUsd((number % 4).into()),
         call: NanoUsd((number % 5).into()),
         cache_write_1h: kind(7).into(),
+        media: base::MediaInput { image_input: 9, video_input: 10, cached_audio: 11, cached_image: 12 }
+            .map(kind)
+            .into(),
         image_output: kind(8).into(),
         web_search: kind(9).into(),
     };

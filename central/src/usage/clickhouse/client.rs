@@ -14,7 +14,21 @@ use super::server::{ClickHouseError, ClickHouseServer, MAX_MESSAGE_CHARS};
 /// Maximum size of a response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 /// The table and its view.
-pub(super) const SCHEMA: Schema = Schema { suffixes: &["", "_once"], migrations: &[] };
+pub(super) const SCHEMA: Schema = Schema {
+    suffixes: &["", "_once"],
+    migrations: &[super::migrations::Migration {
+        level: 4,
+        min_version: 1,
+        suffix: "",
+        columns: &[
+            ("image_input", "UInt32"),
+            ("video_input", "UInt32"),
+            ("cached_audio", "UInt32"),
+            ("cached_image", "UInt32"),
+            ("unpriced", "UInt8"),
+        ],
+    }],
+};
 /// Creates the table at version 1, and its deduplicating view.
 pub(super) const TABLES: &str = include_str!("receipts.sql");
 /// Brings a table of release 0.1 or 0.2 to version 1.

@@ -1,6 +1,6 @@
 //! Encodes a receipt as a table row: one JSON line whose keys are the column names.
 
-use base::{Era, ServiceTier, WallMs};
+use base::{Era, ServiceTier, Usage, WallMs};
 use serde::Serialize;
 use time::OffsetDateTime;
 use usage_store::{Dimension, Dimensions, PositionedReceipt};
@@ -34,22 +34,13 @@ struct ClickHouseRow<'a> {
     code: &'a str,
     attempts: u16,
     estimated: u8,
-    input: u64,
-    cached_input: u64,
-    cache_write: u64,
-    audio_input: u64,
-    output: u64,
-    reasoning: u64,
-    audio_output: u64,
-    images: u32,
-    busy_ms: u32,
+    unpriced: u8,
+    #[serde(flatten, serialize_with = "counters")]
+    usage: &'a Usage,
     price_from_ms: Option<u64>,
     cost_nano: u64,
     charges: String,
     requested_model: &'a str,
-    cache_write_1h: u64,
-    image_output: u64,
-    web_searches: u32,
     service_tier: &'a str,
     rule: &'a str,
     rollout: &'a str,
@@ -112,23 +103,13 @@ pub(super) fn write(
         outcome: of(Dimension::Outcome),
         code: of(Dimension::Code),
         attempts: receipt.attempts,
-        estimated: receipt.estimated.into(),
-        input: usage.input.0,
-        cached_input: usage.cached_input.0,
-        cache_write: usage.cache_write.0,
-        audio_input: usage.audio_input.0,
-        output: usage.output.0,
-        reasoning: usage.reasoning.0,
-        audio_output: usage.audio_output.0,
-        images: usage.images,
-        busy_ms: usage.busy_ms,
+        estimated: receipt.has_estimated_cost().into(),
+        unpriced: receipt.routing.unpriced.0.into(),
+        usage,
         price_from_ms: receipt.price_from.map(WallMs::as_millis),
         cost_nano: receipt.cost.0,
         charges: serde_json::to_string(&charges)?,
         requested_model: of(Dimension::RequestedModel),
-        cache_write_1h: usage.cache_write_1h.0.0,
-        image_output: usage.image_output.0.0,
-        web_searches: usage.web_searches.0,
         service_tier: usage.service_tier.0.map_or("", ServiceTier::as_str),
         rule: of(Dimension::Rule),
         rollout: of(Dimension::Rollout),
@@ -141,11 +122,15 @@ pub(super) fn write(
         reported_cost_nano: usage.reported_cost.0.map(|cost| cost.0),
         environment: of(Dimension::Environment),
         labels: dimensions.attributes().labels.iter().collect(),
-        tags: dimensions.attributes().tags.iter().collect(),
+        tags: receipt.tags().iter().collect(),
     };
     serde_json::to_writer(&mut *out, &row)?;
     out.push(b'\n');
     Ok(())
+}
+
+fn counters<S: serde::Serializer>(usage: &Usage, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(Usage::COUNTERS.iter().map(|counter| (counter.name, (counter.get)(usage))))
 }
 
 fn charge_column(charge: &Charge) -> ChargeColumn {

@@ -52,7 +52,7 @@ fn a_file_that_is_no_store_or_a_newer_builds_is_refused() {
     store.view().0.pragma_update(None, "user_version", 99).unwrap();
     drop(store);
     let refused = UsageStore::open(&StoreLocation::File(path)).unwrap_err();
-    assert_eq!(refused, UsageStoreError::Newer { found: 99, known: 9 });
+    assert_eq!(refused, UsageStoreError::Newer { found: 99, known: 10 });
 }
 
 #[test]

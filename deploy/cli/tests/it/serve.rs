@@ -8,6 +8,7 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field should fail the test")]
 
 mod conflicts;
+mod models;
 mod sequences;
 mod setup;
 
@@ -466,7 +467,7 @@ impl Drop for Running {
     }
 }
 
-/// Completes chats. A prompt that starts with `fail` gets a 500 that quotes it.
+/// Completes chats, and embeds a text as its length in the format of Titan. A prompt that starts with `fail` gets a 500 that quotes it.
 fn imitate_provider(
     mut stream: &TcpStream,
     arrived: &mpsc::Sender<mpsc::Sender<()>>,
@@ -481,7 +482,8 @@ fn imitate_provider(
         reader.read_exact(&mut body).ok()?;
         let request: Value = serde_json::from_slice(&body).ok()?;
         seen.send(request.to_string()).ok()?;
-        let prompt = request["messages"][0]["content"].as_str()?;
+        let text = request["inputText"].as_str();
+        let prompt = text.or_else(|| request["messages"][0]["content"].as_str())?;
         if prompt == "wait" {
             let (release, released) = mpsc::channel();
             arrived.send(release).ok()?;
@@ -491,6 +493,9 @@ fn imitate_provider(
             json!({"index": 0, "message": {"role": "assistant", "content": "ok"}, "finish_reason": "stop"});
         let (status, body) = match prompt.starts_with("fail") {
             true => (500, json!({"error": {"message": format!("kaboom: {prompt}")}})),
+            false if text.is_some() => {
+                (200, json!({"embedding": [prompt.len()], "inputTextTokenCount": prompt.len()}))
+            }
             false => {
                 (200, json!({"choices": [choice], "usage": {"prompt_tokens": 10, "completion_tokens": 5}}))
             }

@@ -15,7 +15,7 @@ pub(crate) enum PricesCommand {
   portolan models prices check --from models.dev --from litellm
   portolan models prices check -f portolan.yaml --from api.json")]
     Check(PricedModelArgs),
-    /// Give models the prices and limits of this release's model catalogue; typed ones stay
+    /// Give models the prices and limits of this release's model catalogue, or of a public one; typed ones stay
     Update(PricesUpdateArgs),
 }
 
@@ -24,6 +24,15 @@ pub(crate) struct PricesUpdateArgs {
     /// Only these models
     #[arg(value_name = "MODEL")]
     pub(crate) models: Vec<String>,
+    /// Catalogue: a file, a URL, or models.dev, genai-prices or litellm for its public URL; can be repeated
+    #[arg(long, value_name = "SOURCE")]
+    pub(crate) from: Vec<String>,
+    /// Keep running, and repeat the update at this interval, such as 24h
+    #[arg(long, value_name = "DURATION", value_parser = super::regions::seconds, requires = "from")]
+    pub(crate) every: Option<u64>,
+    /// Accept rates that change more than tenfold
+    #[arg(long, requires = "from")]
+    pub(crate) allow_large_changes: bool,
     /// Show the changes without making them
     #[arg(long)]
     pub(crate) dry_run: bool,

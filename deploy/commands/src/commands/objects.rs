@@ -1,6 +1,7 @@
 //! `list`, `show`, `create`, `edit` and `delete` for every kind of object.
 
 mod fields;
+mod lists;
 pub(crate) mod providers;
 mod tenants;
 pub(crate) mod write;

@@ -104,7 +104,9 @@ fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
         let sums = [receipt.input.0.to_string(), receipt.output.0.to_string()];
         let mut cost = cost_cells(format, receipt.cost);
         if receipt.estimated && format == OutputFormat::Table {
-            cost.iter_mut().for_each(|cell| cell.push_str(" (estimated)"));
+            cost.iter_mut().for_each(|cell| {
+                cell.push_str(if receipt.unpriced { " (no price)" } else { " (estimated)" });
+            });
         }
         let names = [&receipt.rule, &receipt.rollout].map(|name| name.as_ref().map(base::Name::as_str));
         let routing = names.into_iter().chain([receipt.arm.map(wire::rollout::Arm::as_str)]);

@@ -34,6 +34,11 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
     if report.missing_entries > 0 {
         out::stderr_line(missing_receipts_warning(report.missing_entries));
     }
+    if let count @ 1.. = report.rows.iter().map(|row| row.total.estimated).fold(0, u64::saturating_add) {
+        out::stderr_line(format!(
+            "requests with an estimated or unknown cost, for lack of a price or of reported usage: {count}"
+        ));
+    }
     if let Some(from) = report.kept_from {
         let from = utc(from.as_millis());
         out::stderr_line(format!(

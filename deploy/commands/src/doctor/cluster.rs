@@ -69,6 +69,9 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
             if let Ok(store) = admin.get("/v1/usage/store").await {
                 super::usage_store::check(&store, findings);
             }
+            if let Ok(newest) = admin.get("/v1/receipts?limit=1000").await {
+                super::estimates::check(&newest, findings);
+            }
             // A node of an earlier release has no webhooks, and no route for them.
             if let Ok(response) = admin.get::<WebhooksResponse>("/v1/webhooks").await {
                 webhooks(&response.webhooks, findings);

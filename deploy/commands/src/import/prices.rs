@@ -11,6 +11,7 @@ pub(crate) mod listing;
 pub(crate) mod litellm;
 mod models_dev;
 pub(crate) mod rates;
+mod refresh;
 pub(crate) mod services;
 pub(crate) mod source;
 #[cfg(test)]

@@ -35,6 +35,9 @@ struct SetupRecord {
     needs_key: bool,
     /// For each provider from the environment, the SHA-256 of its address and key.
     providers: BTreeMap<String, String>,
+    /// For each of them, the SHA-256 of its address and that of its key. An absent address has none.
+    #[serde(default)]
+    variables: BTreeMap<String, (Option<String>, String)>,
 }
 
 /// The result of the setup. It has no `Debug`, because it holds a secret.
@@ -58,11 +61,12 @@ pub(super) fn is_due(arguments: &Serve, dir: &ServeDirectory, epoch: Epoch) -> b
     arguments.setup || files::exists(&dir.setup()) || (epoch == Epoch(0) && is_implied(arguments))
 }
 
-/// A gateway that `has_files` by now gets no further provider.
+/// A gateway that `has_files` by now gets no further provider. Its clients connect to `port`.
 pub(super) async fn run(
     admin: &AdminClient,
     dir: &ServeDirectory,
     has_files: bool,
+    port: Option<u16>,
 ) -> Result<SetupSummary, CliError> {
     let mut record = match read_json(&dir.setup())? {
         Some(record) => record,
@@ -73,7 +77,7 @@ pub(super) async fn run(
     };
     write_json(&dir.setup(), &record)?;
     for provider in DetectedProvider::all() {
-        if let Err(failure) = follow(admin, &provider, &mut record, has_files).await {
+        if let Err(failure) = follow(admin, &provider, &mut record, has_files, port).await {
             tracing::warn!("{} is not used: {}", provider.key_variable, failure.message());
         }
         write_json(&dir.setup(), &record)?;
@@ -99,23 +103,43 @@ async fn follow(
     provider: &DetectedProvider,
     record: &mut SetupRecord,
     has_files: bool,
+    port: Option<u16>,
 ) -> CliResult {
     let name = provider.preset();
     let digest =
         names::sha256_hex(&json!([provider.base_url, sources::variable(provider.key_variable)]).to_string());
+    let key = sources::variable(provider.key_variable).unwrap_or_default();
+    let variables = (provider.base_url.as_deref().map(names::sha256_hex), names::sha256_hex(key.trim()));
+    if record.providers.get(name) == Some(&digest) {
+        record.variables.insert(name.to_owned(), variables);
+        return Ok(());
+    }
+    if provider.names_gateway(admin, port).await? {
+        return Err(CliError::local("it, or the address beside it, is for clients of this gateway"));
+    }
     let stored = all(admin, ObjectKind::Provider, name).await?;
     let owner = stored.iter().find(|known| cell(known, "name") == name).map(|known| cell(known, "owner"));
-    let fields = json!({"base_url": provider.address(), "credential": {"env": provider.key_variable}});
+    let credential = json!({"env": provider.key_variable});
+    let fields = match record.variables.get(name) {
+        Some((address, _key)) if *address == variables.0 => json!({ "credential": credential }),
+        // Neither the key of a proxy may go to the provider, nor the provider's to the proxy.
+        Some(_with_address) if variables.0.is_none() => {
+            return Err(CliError::local(format!(
+                "the variable with the address of provider {name} is no longer set; `portolan providers edit {name}` changes it"
+            )));
+        }
+        _new_address => json!({"base_url": provider.address(), "credential": credential}),
+    };
     let update = vec![ObjectChange::edit(ObjectKind::Provider, name, &fields)];
     let (changes, is_trial) = match (record.providers.get(name), owner.as_deref()) {
         (None, None) if !has_files => {
             let new = ObjectChange::create(ObjectKind::Provider, name, &provider.fields());
             (vec![new, all_models(name, true)], false)
         }
-        (Some(before), Some("api")) if *before != digest => (update, false),
+        (Some(_changed), Some("api")) => (update, false),
         // A provider that the user created is followed once it has matched the environment.
         (None, Some("api")) => (update, true),
-        _unchanged_deleted_or_of_files => return Ok(()),
+        _deleted_or_of_files => return Ok(()),
     };
     let done = Box::pin(commit(admin, &changes, NOTE, None, is_trial)).await?;
     if is_trial && done.text.starts_with('~') {
@@ -125,6 +149,7 @@ async fn follow(
         )));
     }
     record.providers.insert(name.to_owned(), digest);
+    record.variables.insert(name.to_owned(), variables);
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use base::{LookupMap, ModelName, RegionName};
 use wire::catalog::apis::OtherApis;
+use wire::catalog::names::{ModelBindings, ModelNames};
 use wire::catalog::policy::lifecycle::NotLive;
 use wire::catalog::policy::strategy::Selection;
 use wire::catalog::{
@@ -56,8 +57,11 @@ pub struct ModelCandidate {
     pub other_apis: Vec<Arc<Self>>,
     /// The reason why the model takes no requests from clients.
     pub not_live: Option<NotLive>,
-    /// Of a wildcard model: the name that matched its pattern.
+    /// The name in receipts, if it is not the model's: of a wildcard's model, its name with the prefix.
     pub matched: Option<ModelName>,
+    /// Of a name that only routes, groups or tenants have: the configured model that serves it.
+    origin: Option<ModelName>,
+    pub bindings: Arc<ModelBindings>,
 }
 
 impl ModelCandidate {
@@ -70,7 +74,10 @@ impl ModelCandidate {
     /// The model whose servers, queue and regional load the calls share: for an adapter, its base.
     #[must_use]
     pub fn pool_name(&self) -> &ModelName {
-        self.model.policy.lora.as_ref().map_or(&self.model.name, |lora| &lora.base)
+        self.origin
+            .as_ref()
+            .or_else(|| Some(&self.model.policy.lora.as_ref()?.base))
+            .unwrap_or(&self.model.name)
     }
 
     /// The name that tells this model from others in its pool, whose failures must not open their circuit breaker.
@@ -82,7 +89,7 @@ impl ModelCandidate {
     /// The part of the matched name that `*` stands for.
     #[must_use]
     pub fn wildcard_match(&self) -> Option<&str> {
-        self.matched.as_ref()?.as_str().strip_prefix(self.model.name.wildcard_prefix()?)
+        self.matched.as_ref()?.as_str().strip_prefix(self.pool_name().wildcard_prefix()?)
     }
 
     /// The model as routing would see it if it were live.
@@ -114,7 +121,9 @@ impl ModelCandidate {
         provider: Option<&Provider>,
         home: &RegionName,
         usage: ModelUse,
+        names: &ModelNames,
     ) -> Self {
+        let bindings = Arc::new(names.bindings(&model));
         // A provider's APIs say nothing about the model's own servers.
         let has_servers = !model.replicas.is_empty()
             || model.serving.placement.is_some()
@@ -151,6 +160,8 @@ impl ModelCandidate {
             other_apis,
             not_live,
             matched,
+            origin: None,
+            bindings,
         };
         let others = dialects.into_iter().filter_map(|dialect| main.model.through(dialect));
         let other_apis = others.map(|model| Arc::new(Self { model, ..main.clone() })).collect();
@@ -201,7 +212,8 @@ struct ResolvedTarget {
 
 impl ResolvedTarget {
     fn of_model(candidate: Arc<ModelCandidate>) -> Self {
-        let name = candidate.served_name().clone();
+        let name =
+            if candidate.origin.is_some() { &candidate.model.name } else { candidate.served_name() }.clone();
         Self { name, weight: 1, candidates: vec![candidate], scoring: None, order: None }
     }
 
@@ -466,11 +478,12 @@ impl RouteTable {
         let mut table = Self::default();
         let uses = ModelUse::of_all(catalog);
         let private = PrivateModels::of(catalog);
+        let names = ModelNames::of(catalog);
         for (index, model) in catalog.models.values().enumerate() {
             let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
             let usage = uses.get(&model.name).copied().unwrap_or_default();
             let mut candidate =
-                ModelCandidate::new(index, with_base_servers(model, catalog), provider, home, usage);
+                ModelCandidate::new(index, with_base_servers(model, catalog), provider, home, usage, &names);
             if model.dialect == Dialect::Mcp {
                 table.mcp.insert(model.name.clone(), McpRoutes::compile(&candidate));
                 continue;
@@ -482,13 +495,14 @@ impl RouteTable {
             table.targets.insert(model.name.clone(), ResolvedTarget::of_model(Arc::clone(&candidate)));
             table.models.insert(model.name.clone(), candidate);
         }
+        table.wildcards = Arc::new(Wildcards::compile(&table, catalog, names, home));
+        table.add_wildcard_targets(catalog, &uses);
         table.add_groups(catalog.groups.values());
         table.add_routes(catalog.routes.values());
-        table.wildcards = Arc::new(Wildcards::compile(&table, catalog, home));
         table
     }
 
-    /// Adds groups with those of their models that the table has, and makes all its targets requestable.
+    /// Adds groups with those of their models that the table has, and makes its configured targets requestable.
     fn add_groups<'a>(&mut self, groups: impl Iterator<Item = &'a ModelGroup>) {
         for group in groups {
             let members =
@@ -496,7 +510,9 @@ impl RouteTable {
             self.targets.insert(group.name.clone(), ResolvedTarget::of_group(group, members));
         }
         for (name, target) in &self.targets {
-            self.by_name.insert(name.clone(), Arc::new(ResolvedRoute::single(name, target.clone())));
+            if self.models.get(name).is_none_or(|model| model.origin.is_none()) {
+                self.by_name.insert(name.clone(), Arc::new(ResolvedRoute::single(name, target.clone())));
+            }
         }
     }
 
@@ -562,10 +578,10 @@ impl RouteTable {
     /// Like [`Self::find`], for a name that the configuration gives. The tenant's `models` need not list it.
     #[must_use]
     pub fn find_unlisted(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
-        self.exact(name).or_else(|| self.exact(self.longest_match(name)?.as_str()))
+        self.exact(name).or_else(|| self.exact(self.matching_pattern(name)?.as_str()))
     }
 
-    /// Returns `requested` itself, unless it is unknown and is a known name followed by a date (`-20250101`,
+    /// Returns `requested` itself, unless no wildcard keeps it and it is a configured name followed by a date (`-20250101`,
     /// `-2025-01-01`); then returns that name. Text that is no valid name leads to its [`base::spelling`].
     #[must_use]
     pub fn resolve<'a>(&'a self, requested: &'a str) -> &'a str {
@@ -573,16 +589,9 @@ impl RouteTable {
             let name = self.exact(&spelled).map(|route| route.name.as_str());
             return name.filter(|name| *name == spelled).unwrap_or(requested);
         }
-        let undated = |pattern: &str| {
-            let (base, date) = requested.split_at_checked(requested.len().checked_sub(pattern.len())?)?;
-            let fits = |(byte, wanted): (u8, u8)| {
-                if wanted == b'#' { byte.is_ascii_digit() } else { byte == wanted }
-            };
-            date.bytes().zip(pattern.bytes()).all(fits).then_some(base)
-        };
-        let base = ["-20######", "-20##-##-##"].into_iter().find_map(undated);
         let is_known = |name: &str| self.exact(name).is_some() && self.is_listed(name);
-        base.filter(|base| !is_known(requested) && is_known(base)).unwrap_or(requested)
+        let base = base::wildcard::undated(requested).filter(|base| !is_known(requested) && is_known(base));
+        base.filter(|base| !self.is_pinned(requested, base)).unwrap_or(requested)
     }
 
     /// All names except patterns, sorted.

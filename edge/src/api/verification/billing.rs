@@ -145,11 +145,19 @@ fn cost(price: &PriceVersion, usage: &Usage) -> u128 {
     let rates: &Rates = reached.map_or(plain, |tier| &tier.rates);
     let hour = usage.cache_write_1h.0.min(usage.cache_write);
     let hour_rate = rates.cache_write_1h.0.unwrap_or_else(|| rates.input.saturating_add(rates.input));
+    let media = usage.media.0.map(|count| Tokens(count.into()));
     let input = [
-        (usage.cached_input, rates.cached_input),
+        (media.cached_audio, rates.media.cached_audio.or(rates.cached_input)),
+        (media.cached_image, rates.media.cached_image.or(rates.cached_input)),
+        (
+            Tokens(usage.cached_input.0.saturating_sub(media.cached_audio.0 + media.cached_image.0)),
+            rates.cached_input,
+        ),
         (hour, Some(hour_rate)),
         (Tokens(usage.cache_write.0 - hour.0), rates.cache_write),
         (usage.audio_input, rates.audio_input),
+        (media.image_input, rates.media.image_input),
+        (media.video_input, rates.media.video_input),
     ];
     let output = [
         (usage.reasoning, rates.reasoning),

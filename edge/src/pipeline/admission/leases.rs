@@ -111,6 +111,7 @@ const fn is_shared(budget: &Budget) -> bool {
         BudgetScope::Tenant(_)
         | BudgetScope::App(..)
         | BudgetScope::Key(_)
+        | BudgetScope::KeyModel(_)
         | BudgetScope::Scenario(..)
         | BudgetScope::Model(Some(_), _)
         | BudgetScope::EachUser(..) => false,

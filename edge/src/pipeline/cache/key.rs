@@ -7,7 +7,6 @@ use bytes::Bytes;
 use dialect::ClientApi;
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
 use serde::Serialize;
-use wire::catalog::Catalog;
 use wire::catalog::policy::cache::CacheScope;
 use wire::idempotency::ShortDigest;
 use wire::siblings::ResponseOrigin;
@@ -20,6 +19,7 @@ use crate::pipeline::context::NodeContext;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::guardrails::{CallPolicy, policy_digest};
 use crate::pipeline::request::CallRequest;
+use crate::snapshot::ConfigSnapshot;
 
 pub(super) type Digest = [u8; 32];
 
@@ -147,8 +147,9 @@ pub(crate) async fn stale_digest(
 
 /// The digest of the settings that decide a model's responses; `None` if the model is not configured. Replicas are left
 /// out, because placement and registration change them.
-pub(super) fn model_version(catalog: &Catalog, name: &str) -> Option<Digest> {
-    let model = catalog.models.get(name)?;
+pub(super) fn model_version(snapshot: &ConfigSnapshot, name: &str) -> Option<Digest> {
+    let catalog = snapshot.catalog();
+    let model = catalog.models.get(name).or_else(|| Some(&snapshot.all_routes().model(name)?.model))?;
     let mut hasher = KeyHasher::new();
     let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
     hasher.add_value(&(
@@ -160,8 +161,9 @@ pub(super) fn model_version(catalog: &Catalog, name: &str) -> Option<Digest> {
 }
 
 /// Whether the model still has the settings with which it responded.
-pub(super) fn is_current(origin: &ResponseOrigin, catalog: &Catalog) -> bool {
-    model_version(catalog, origin.model.as_str()).is_some_and(|version| origin.model_version == Some(version))
+pub(super) fn is_current(origin: &ResponseOrigin, snapshot: &ConfigSnapshot) -> bool {
+    model_version(snapshot, origin.model.as_str())
+        .is_some_and(|version| origin.model_version == Some(version))
 }
 
 /// Hashes each part with its length, so that no two lists of parts have the same bytes. The box keeps futures small.

@@ -166,7 +166,7 @@ impl Lookup<'_> {
         let mut waits = 0;
         let mut may_wait = directives.accepts(Duration::ZERO, *ttl);
         if may_wait && !cache.state.lock().in_flight.contains_key(&(*key, *form)) {
-            cache.copy_from_sibling(self.terms, *ttl, self.inputs.caller.snapshot().catalog()).await;
+            cache.copy_from_sibling(self.terms, *ttl, self.inputs.caller.snapshot()).await;
         }
         loop {
             let now = self.cache.node.host.now();
@@ -213,7 +213,7 @@ impl Lookup<'_> {
     fn use_entry(&self, entry: &Arc<CacheEntry>, has_waited: bool) -> Result<HitSource, Forwarded> {
         let age = entry.age(self.cache.node.host.now());
         let ttl = self.terms.ttl;
-        if age >= ttl || !key::is_current(&entry.origin, self.inputs.caller.snapshot().catalog()) {
+        if age >= ttl || !key::is_current(&entry.origin, self.inputs.caller.snapshot()) {
             return Err(Forwarded::Stale);
         }
         if !self.terms.directives.accepts(age, ttl) {

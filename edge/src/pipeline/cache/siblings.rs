@@ -7,7 +7,6 @@ use std::time::Duration;
 use base::TenantName;
 use bytes::Bytes;
 use mesh::{FrameReceiver, FrameSender, MeshError};
-use wire::catalog::Catalog;
 use wire::exchange;
 use wire::frame::FrameKind;
 use wire::idempotency::ReplayedResponse;
@@ -16,6 +15,7 @@ use wire::siblings::{OfferedEntry, SiblingQuery};
 use super::slot::EntryTerms;
 use super::store::CacheEntry;
 use super::{CachedResponse, EdgeCache, MAX_BODY_BYTES, key};
+use crate::snapshot::ConfigSnapshot;
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -25,7 +25,7 @@ impl EdgeCache {
         &self,
         terms: &EntryTerms,
         max_age: Duration,
-        catalog: &Catalog,
+        snapshot: &ConfigSnapshot,
     ) -> Option<()> {
         let (EntryTerms { tenant, key, .. }, host) = (terms, &self.node.host);
         let asked = host.now();
@@ -34,7 +34,7 @@ impl EdgeCache {
             return None;
         }
         let query = SiblingQuery::CacheEntry { tenant: tenant.clone(), key: *key, max_age };
-        let is_current = |offered: &OfferedEntry| key::is_current(&offered.origin, catalog);
+        let is_current = |offered: &OfferedEntry| key::is_current(&offered.origin, snapshot);
         let (offered, sender, receiver) =
             self.dispatcher.ask_siblings(&self.node, &exchange::SIBLING_CACHE, &query, is_current).await?;
         let body = host.timeout(BODY_TIMEOUT, self.read_body(tenant, sender, receiver)).await.ok()??;

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use runtime::Lock;
 use tokio::sync::watch;
-use wire::catalog::Catalog;
 use wire::idempotency::ReplayedResponse;
 use wire::ledger::{Outcome, Receipt};
 use wire::siblings::{ResponseForm, ResponseOrigin};
@@ -29,6 +28,7 @@ use crate::pipeline::guardrails::CallPolicy;
 use crate::pipeline::routing::CallRoute;
 use crate::pipeline::settle::{CallHook, OpenCall};
 use crate::rejection::HandlerResult;
+use crate::snapshot::ConfigSnapshot;
 
 /// Announces a request's stream to the identical requests that wait. It is dropped when there is nothing more to wait for.
 pub(super) type StreamAnnouncer = watch::Sender<Option<StreamHandle>>;
@@ -161,12 +161,12 @@ impl CacheSlot {
     pub(crate) async fn fetch_stale(&self) {
         if !self.terms.stale_if_error.is_zero() {
             let snapshot = self.cache.node.snapshots.load();
-            self.cache.copy_from_sibling(&self.terms, self.terms.stale_if_error, snapshot.catalog()).await;
+            self.cache.copy_from_sibling(&self.terms, self.terms.stale_if_error, &snapshot).await;
         }
     }
 
     /// The response to serve because every target has failed, and its age.
-    pub(crate) fn stale(&self, call: &ParsedCall, catalog: &Catalog) -> Option<StaleResponse> {
+    pub(crate) fn stale(&self, call: &ParsedCall, snapshot: &ConfigSnapshot) -> Option<StaleResponse> {
         let terms = &self.terms;
         let now = self.cache.node.host.now();
         let entry = self.cache.state.lock().store.get(&terms.tenant, &terms.key, now)?;
@@ -174,7 +174,7 @@ impl CacheSlot {
         // The route's lifetime may have been shortened since the response was stored.
         let is_usable = terms.directives.accepts_on_error(age, terms.ttl)
             && age < terms.stale_if_error
-            && key::is_current(&entry.origin, catalog);
+            && key::is_current(&entry.origin, snapshot);
         Some(StaleResponse { cached: is_usable.then(|| reshape::response_for(&entry, call))??, age })
     }
 
@@ -221,7 +221,7 @@ impl CallHook for CacheSlot {
         match open.attempts.last.as_ref().filter(|_| is_complete) {
             Some((attempt, _bound)) => {
                 let model = attempt.candidate.model.name.clone();
-                let model_version = key::model_version(open.caller.snapshot().catalog(), model.as_str());
+                let model_version = key::model_version(open.caller.snapshot(), model.as_str());
                 self.origin.get_or_init(|| ResponseOrigin {
                     model,
                     model_version,

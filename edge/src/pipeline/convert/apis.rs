@@ -64,6 +64,13 @@ impl ParsedCall {
             return responses;
         }
         through(own)
+            .filter(|_native| own != Dialect::Responses || !self.is_refused_natively(&candidate.model))
+    }
+
+    /// Whether the request has the search tool of Codex, which xAI's Responses API rejects.
+    fn is_refused_natively(&self, model: &Model) -> bool {
+        model.profile.traits.family.as_deref() == Some("grok")
+            && self.json.get("tools").is_some_and(|tools| tools.raw().contains("\"external_web_access\""))
     }
 
     /// Whether `model` rejects the call, or its tools, in a chat completion.

@@ -64,12 +64,16 @@ pub(super) fn wrappers<'a>(caller: &'a Caller, candidate: &ModelCandidate) -> Ve
     if wrapped.is_empty() {
         return Vec::new();
     }
-    let similar = candidate.matched.iter().flat_map(|_matched| wrapped);
-    let similar =
-        similar.filter(|name| catalog.models.get(*name).is_some_and(|other| is_variant(model, other)));
-    let routes =
-        wrapped.get(&model.name).into_iter().chain(similar).filter_map(|name| catalog.routes.get(name));
-    routes.filter(|route| catalog.offers_route(route, Some(&caller.principal().tenant))).collect()
+    let similar = candidate.matched.iter().flat_map(|_matched| wrapped).filter(|name| {
+        caller
+            .snapshot()
+            .all_routes()
+            .model(name.as_str())
+            .is_some_and(|other| is_variant(model, &other.model))
+    });
+    let names = candidate.bindings.names.iter().filter(|name| wrapped.contains(*name)).chain(similar);
+    let view = &caller.snapshot().view(&caller.principal().tenant).routes;
+    names.filter(|name| view.has_route(name)).filter_map(|name| catalog.routes.get(name)).collect()
 }
 
 /// The wrappers of every model that may serve a call for `name`, since guardrails run before one is chosen. Canaries and

@@ -22,7 +22,13 @@ pub(crate) enum NameError {
 /// The route of an exact or wildcard name that the caller may request.
 pub(crate) fn find_name<'a>(caller: &'a Caller, name: &str) -> Result<&'a Arc<ResolvedRoute>, NameError> {
     let route = caller.find_route(name).ok_or(NameError::NotFound)?;
-    caller.principal().may_use_model(name).then_some(route).ok_or(NameError::Forbidden)
+    may_request(caller, name).then_some(route).ok_or(NameError::Forbidden)
+}
+
+/// Whether the caller's key lists the name, or another spelling of its model.
+fn may_request(caller: &Caller, name: &str) -> bool {
+    let is_listed = |name: &str| caller.principal().may_use_model(name);
+    is_listed(name) || caller.routes().other_spellings(name).iter().any(|other| is_listed(other.as_str()))
 }
 
 /// Whether the caller's tenant always replaces this model or group, and so must never reach it.
@@ -56,7 +62,7 @@ pub(super) fn is_reachable(caller: &Caller, model: &ModelCandidate) -> bool {
         |name: &ModelName| routes.find_unlisted(name.as_str()).is_some_and(|route| has_model(route, model));
     let listed = || principal.definition(caller.snapshot().catalog()).and_then(|key| key.models.as_ref());
     routes.is_within_list(model)
-        && (principal.may_use_model(model.model.name.as_str())
+        && (may_request(caller, model.model.name.as_str())
             || listed().is_some_and(|names| names.iter().any(leads_to_it)))
 }
 
@@ -79,10 +85,14 @@ impl Sender<'_> {
         let allows = |listed: &ModelName| {
             // All names of a wildcard model share its index.
             let own = || {
-                self.caller.routes().find_unlisted(listed.as_str()).filter(|_route| model.matched.is_none())
+                self.caller
+                    .routes()
+                    .find_unlisted(listed.as_str())
+                    .filter(|_route| !model.model.name.is_pattern())
             };
             (is_of_name && (listed.covers(self.name) || listed == route.name()))
                 || listed.covers(model.served_name().as_str())
+                || *listed == model.model.name
                 || own().is_some_and(|own| has_model(own, model))
         };
         match self.scenario {

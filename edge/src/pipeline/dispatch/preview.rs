@@ -91,7 +91,7 @@ impl Dispatcher {
             UpstreamPath::Direct => self.providers.instances(),
             UpstreamPath::Peer(_) | UpstreamPath::Central(_) => return false,
         };
-        instances.retain(|instance| instance.model == attempt.candidate.model.name);
+        instances.retain(|instance| instance.model == *attempt.candidate.pool_name());
         !instances.is_empty() && instances.iter().all(|instance| !instance.serving)
     }
 }

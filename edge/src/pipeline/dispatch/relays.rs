@@ -123,5 +123,5 @@ fn relay_failure<'a>(attempt: &'a TargetAttempt, failed: &CallError) -> Option<(
 }
 
 fn key(attempt: &TargetAttempt, relay: &NodeLink) -> (ModelName, Name) {
-    (attempt.candidate.pool_name().clone(), relay.node.clone())
+    (attempt.candidate.served_name().clone(), relay.node.clone())
 }

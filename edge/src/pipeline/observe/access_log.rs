@@ -94,7 +94,7 @@ fn call_record<'a>(
         bytes_in: details.bytes_in,
         bytes_out: response.bytes,
         usage: receipt.map(|receipt| receipt.usage).unwrap_or_default(),
-        estimated: receipt.is_some_and(|receipt| receipt.estimated),
+        estimated: receipt.is_some_and(wire::ledger::Receipt::has_estimated_cost),
         cost: receipt.map_or(NanoUsd(0), |receipt| receipt.cost),
         overhead: attempts.map(|attempts| attempts.overhead.as_slice()).unwrap_or_default(),
         waited_for_credit: times.waited_for_credit,

@@ -185,8 +185,12 @@ impl CallMetrics {
 
     fn record_at_model(&self, summary: &CallSummary<'_>) {
         let CallSummary { arrival, details, ended, .. } = *summary;
-        let model =
-            summary.target().and_then(|target| self.model(&target.candidate.model.name, arrival.operation));
+        let model = summary.target().and_then(|target| {
+            let name = &target.candidate.model.name;
+            self.models.get_or_create(&(Some(name.clone()), arrival.operation), || {
+                Some(self.edge.model(name, arrival.operation))
+            })
+        });
         let Some((model, SettledCall { receipt, attempts, times, .. })) = model.zip(summary.settled()) else {
             let requested = details.requested_model.as_ref();
             return self.record_unattempted(requested, arrival.operation, summary.outcome(), summary.code());

@@ -144,7 +144,7 @@ fn timeline(summary: &CallSummary<'_>) -> RequestTimeline {
         downgrade: permit.downgrade.names().map(str::to_owned).collect(),
         holds: holds(&settled),
         price_from: receipt.price_from,
-        estimated: receipt.estimated,
+        estimated: receipt.has_estimated_cost(),
         ..timeline
     }
 }

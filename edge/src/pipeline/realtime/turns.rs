@@ -157,7 +157,7 @@ impl RealtimeRelay {
             return Ok(());
         }
         let admission = &self.edge.admission;
-        let model = &self.policy.upstream.attempt.candidate.model.name;
+        let model = &self.policy.upstream.attempt.candidate.bindings.limiter;
         admission
             .count_turn(&self.policy.caller, model)
             .await

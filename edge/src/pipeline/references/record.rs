@@ -225,7 +225,7 @@ impl ResponseRecorder {
     /// model server must have confirmed that it stores responses.
     fn holder(&self, is_confirmed: bool) -> Option<ModelName> {
         let (name, catalog) = (self.model.lock().clone()?, self.caller.snapshot().catalog());
-        let model = catalog.models.get(&name)?;
+        let model = &self.caller.routes().model(name.as_str())?.model;
         let is_single = match (&model.provider, model.replicas.len()) {
             (Some(provider), 0) => catalog.providers.get(provider)?.keys.len() <= 1,
             (None, 1) => is_confirmed && !model.replicas.iter().any(wire::catalog::Replica::is_discovering),

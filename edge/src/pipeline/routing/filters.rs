@@ -278,5 +278,5 @@ fn retain_bounded(left: &mut Candidates<'_, CostBound>, payers: &[PayingBudget])
 /// A budget under which the model's cost has no bound.
 fn unpayable<'p>(model: usize, bound: &CostBound, payers: &'p [PayingBudget]) -> Option<&'p Budget> {
     let mut budgets = payers.iter().filter(|payer| payer.pays_for(model)).map(|payer| payer.budget.as_ref());
-    budgets.find(|budget| bound.amount(budget.unit).is_none())
+    budgets.find(|budget| bound.hold(budget).is_none())
 }

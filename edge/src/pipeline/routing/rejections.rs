@@ -138,7 +138,7 @@ impl From<RouteError> for Rejection {
             RouteError::Unbounded { budget, model, lacks } => Self::new(
                 Code::UnboundedCost,
                 format!(
-                    "The strict budget {budget} pays for this request, but its cost has no upper bound: {}",
+                    "The budget {budget} pays for this request, but its cost has no upper bound: {}",
                     unbounded(&model, lacks)
                 ),
             ),

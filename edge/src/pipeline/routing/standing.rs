@@ -188,7 +188,7 @@ impl Standing {
 
 /// Each name of a wildcard model has a standing of its own.
 fn model_id(candidate: &ModelCandidate) -> AffinityId {
-    AffinityId::of(&[candidate.model.name.as_str(), candidate.wildcard_match().unwrap_or_default()])
+    AffinityId::of(&[candidate.served_name().as_str()])
 }
 
 /// Whether the upstream received the call and failed, for a reason other than its key.

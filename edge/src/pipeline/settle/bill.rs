@@ -67,7 +67,11 @@ impl CallBill {
 
     pub(super) fn of_usage(open: &OpenCall, usage: Usage, estimated: bool, worked: bool) -> Self {
         let price = open.price();
-        let cost = price.filter(|_| worked).map_or(NanoUsd(0), |price| price.cost(&usage));
+        let cost = price
+            .map(|price| price.cost(&usage))
+            .or(usage.reported_cost.0)
+            .filter(|_| worked)
+            .unwrap_or_default();
         let pays = |unit| if worked { amount(unit, &usage, cost) } else { Amount::ZERO };
         let actual = open.payers().map(|payer| (payer.id(), pays(payer.budget.unit))).collect();
         Self { usage, estimated, price_from: price.map(|price| price.from), cost, actual }
@@ -98,6 +102,13 @@ impl OpenCall {
         bound.price(&attempt.candidate.model)
     }
 
+    /// Whether the bill has usage at a model without a price, and no cost that the provider reported.
+    pub(super) fn is_unpriced(&self, bill: &CallBill) -> bool {
+        self.price().is_none_or(|price| price.extras.is_estimate)
+            && bill.usage.reported_cost.is_none()
+            && bill.usage != Usage::default()
+    }
+
     /// Adds what an upstream cannot report: the call's images and, if time is priced, the attempt's duration up to the
     /// call's timeout.
     pub(super) fn complete_usage(&self, usage: Usage, ended: Mono) -> Usage {
@@ -115,8 +126,8 @@ impl OpenCall {
             Some(_) => (bound.likely, bound.likely),
             None => (usage.input, usage.audio_input),
         };
-        let price = self.price().filter(|_price| !base::mutant!(ReportedCostIgnored));
-        let reported_cost = price.and_then(|price| price.reported_cost(&usage)).into();
+        let reported_cost = self.price().map_or(usage.reported_cost.0, |price| price.reported_cost(&usage));
+        let reported_cost = reported_cost.filter(|_cost| !base::mutant!(ReportedCostIgnored)).into();
         bound.extras.complete(Usage {
             input,
             audio_input,

@@ -25,7 +25,10 @@ impl CallCharge {
     pub(super) fn of(open: &OpenCall, bill: &CallBill) -> Self {
         Self {
             estimate: bill.estimated.then_some(bill.usage),
-            cost: (bill.price_from.is_some() || open.response.replay_of.is_some()).then_some(bill.cost),
+            cost: (bill.price_from.is_some()
+                || bill.usage.reported_cost.is_some()
+                || open.response.replay_of.is_some())
+            .then_some(bill.cost),
             has_comment: open.arrival.wants_cost && open.arrival.target.form.api != ClientApi::Gemini,
         }
     }

@@ -129,9 +129,25 @@ impl OpenCall {
 
     /// Whether a report has only tools, or only the output, as a mapping without `input_tokens` gives it.
     fn lacks_input(&self, usage: &Usage) -> bool {
+        if self.arrival.operation.takes_audio() {
+            let is_measured_here = self
+                .attempts
+                .last
+                .as_ref()
+                .is_some_and(|(attempt, _)| attempt.candidate.model.policy.inference.tensors.is_some());
+            return usage.audio_input == Tokens(0) && !is_measured_here && self.is_priced_by_duration();
+        }
         usage.input == Tokens(0)
             && (self.dialect() == Some(Dialect::Mapped) || self.has_only_tools(usage))
             && self.arrival.operation.is_capped()
+    }
+
+    /// Whether the model's input tokens stand for seconds of audio, so that the server's own tokens say nothing of them.
+    fn is_priced_by_duration(&self) -> bool {
+        let rate =
+            self.attempts.last.as_ref().and_then(|(attempt, _)| attempt.candidate.model.audio?.tokens_per_s);
+        rate.is_some()
+            && self.price().is_some_and(|price| price.is_free_by_output() && !price.is_free_by_token())
     }
 
     /// Whether the last attempt is a background response that its provider is polled for.

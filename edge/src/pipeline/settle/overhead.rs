@@ -53,6 +53,7 @@ impl OpenCall {
             attempts: 1,
             ..self.receipt(bill, outcome, code)
         };
+        receipt.routing.all_tags = base::Since::default();
         receipt.routing.attributes = base::Since::default();
         self.services.reporter.metrics.charged_at_provider(&receipt);
         let tokens = bill.usage.input.saturating_add(bill.usage.output);

@@ -41,7 +41,7 @@ impl CallState {
         open.report(&receipt, ended);
         if let Some((attempt, _bound)) = &open.attempts.last {
             let tokens = bill.usage.input.saturating_add(bill.usage.output);
-            services.admission.count_tokens(&open.caller, &attempt.candidate.model.name, tokens);
+            services.admission.count_tokens(&open.caller, &attempt.candidate.bindings.limiter, tokens);
         }
         open.billing.paid.last = Some((ended, bill.usage.input));
         open.billing.paid.busy_ms = open.billing.paid.busy_ms.saturating_add(bill.usage.busy_ms);

@@ -1,4 +1,4 @@
-//! Bounds the variety of tags in receipts. Clients choose them, and central keeps hourly totals for each combination.
+//! Bounds the variety of tags in totals. Clients choose them, and central keeps hourly totals for each combination.
 //!
 //! Values are limited for each name apart, so that a tag such as `job:ID` does not crowd out the `team:NAME` beside it.
 
@@ -12,7 +12,9 @@ use wire::attributes::TextSet;
 /// Distinct values of one name, and distinct tags without a name, per tenant and hour.
 const MAX_VALUES: usize = 250;
 /// Distinct combinations of tags per tenant and hour.
-const MAX_COMBINATIONS: usize = 2_000;
+const MAX_COMBINATIONS: usize = 4_000;
+/// After half of those, a new combination keeps only the tags whose name has at most this many values.
+const FEW_VALUES: usize = 16;
 /// Replaces what exceeds a limit.
 const OVERFLOW: &str = "_more";
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -30,7 +32,7 @@ struct TenantTags {
 }
 
 impl TagLimiter {
-    /// The tags for the receipt of a call that had `tags`.
+    /// The tags under which totals count a call that had `tags`.
     pub(super) fn receipt_tags(&self, tenant: &TenantName, tags: &TextSet, now: Mono) -> TextSet {
         if tags.is_empty() {
             return TextSet::default();
@@ -62,7 +64,10 @@ impl TenantTags {
         if has_room && self.by_name.get(name).is_none_or(|values| values.len() < MAX_VALUES) {
             self.by_name.entry(name.to_owned()).or_default().insert(tag.to_owned());
         }
-        let is_known = self.by_name.get(name).is_some_and(|values| values.contains(tag));
+        let is_known = self.by_name.get(name).is_some_and(|values| {
+            values.contains(tag)
+                && (values.len() <= FEW_VALUES || self.combinations.len() < MAX_COMBINATIONS / 2)
+        });
         if is_known { tag.to_owned() } else { format!("{name}{OVERFLOW}") }
     }
 }
@@ -77,11 +82,13 @@ mod tests {
         let admit = |tenant: &str, tags: &str, now| {
             limiter.receipt_tags(&tenant.parse().unwrap(), &TextSet::from_lines(tags), now).to_vec()
         };
-        for number in 0..3_000 {
+        for number in 0..5_000 {
+            admit("pairs", &format!("a:{}\nb:{}\nteam:ads", number % 100, number / 100), Mono::ZERO);
             admit("jobs", &format!("job:{number}\nteam:ads"), Mono::ZERO);
             admit("names", &format!("n{number}:x"), Mono::ZERO);
         }
         assert_eq!(admit("jobs", "job:new\nteam:search", Mono::ZERO), ["job:_more", "team:search"]);
+        assert_eq!(admit("pairs", "a:1\nb:49\nteam:new", Mono::ZERO), ["a:_more", "b:_more", "team:new"]);
         assert_eq!(admit("jobs", "job:7", Mono::ZERO), ["job:7"]);
         assert_eq!(admit("names", "new:x", Mono::ZERO), ["_more"]);
         assert_eq!(admit("names", "n7:x", Mono::ZERO), ["n7:x"]);

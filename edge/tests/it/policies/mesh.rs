@@ -14,7 +14,7 @@ use wire::catalog::{Budget, BudgetScope, Catalog, Change, Operation, Window};
 
 use super::PROMPT;
 use super::entries::{Entry, Family};
-use super::rows::{Path, Policy};
+use super::rows::{Naming, Path, Policy};
 use super::upstream::RecordingServer;
 use crate::stage::until;
 use crate::world::TestEdge;
@@ -24,6 +24,7 @@ pub(super) struct PolicyEdge {
     pub(super) own: RecordingServer,
     pub(super) other: RecordingServer,
     pub(super) path: Path,
+    pub(super) naming: Naming,
     family: Family,
     /// The edge of a second region. With it, `other` has a replica in each region and no provider.
     abroad: Option<TestEdge>,
@@ -37,8 +38,16 @@ impl PolicyEdge {
         let own = RecordingServer::start().await;
         let other = RecordingServer::start().await;
         let world = TestEdge::start_on(host, &own.url, |_config, _catalog| {}).await;
-        let edge =
-            Self { _central: world.fund_all(&budgets()), world, own, other, path, family, abroad: None };
+        let edge = Self {
+            _central: world.fund_all(&budgets()),
+            world,
+            own,
+            other,
+            path,
+            naming: Naming::Configured,
+            family,
+            abroad: None,
+        };
         edge.apply(Policy::None, |_config| {}).await;
         edge.world.install_provider_keys().await;
         let first = Entry::all().into_iter().find(|entry| entry.family() == family).unwrap();
@@ -66,7 +75,16 @@ impl PolicyEdge {
         let path = Path::Named;
         let family = Family::Openai;
         let abroad = Some(abroad);
-        let edge = Self { _central: world.fund_all(&budgets()), world, own, other, path, family, abroad };
+        let edge = Self {
+            _central: world.fund_all(&budgets()),
+            world,
+            own,
+            other,
+            path,
+            naming: Naming::Configured,
+            family,
+            abroad,
+        };
         edge.apply(Policy::None, |_config| {}).await;
         until(async || edge.world.reaches("abroad").then_some(())).await;
         edge
@@ -78,7 +96,12 @@ impl PolicyEdge {
         self.path.configure(&mut config);
         policy.configure(self.path, &mut config);
         adjust(&mut config);
+        if self.naming == Naming::Dated {
+            config["front"] =
+                config["front"].to_string().replace("\"other\"", "\"any-other-2026-01-01\"").parse().unwrap();
+        }
         let mut catalog = self.read(&config);
+        self.add_wildcard(&mut catalog);
         let [spent, of_own, copies] = budgets();
         let spent = policy.spent_budget().map(|scope| Budget { scope, ..spent });
         for budget in
@@ -94,6 +117,23 @@ impl PolicyEdge {
             world.install(world.edge.snapshots.load().stamp().revision.0 + 1, catalog.clone()).await;
             world.edge.pools_installed().await;
         }
+    }
+
+    fn add_wildcard(&self, catalog: &mut Catalog) {
+        use wire::catalog::policy::listing::{ModelFacts, StoredFacts};
+        let mut all = catalog.models.get("other").unwrap().clone();
+        let policy = Arc::make_mut(&mut all.policy.0);
+        match self.naming {
+            Naming::Configured => return,
+            Naming::Short => drop(catalog.models.remove(&all.name)),
+            Naming::Dated => policy.audience.0.clear(),
+        }
+        let models = [("other".to_owned(), ModelFacts::default())].into();
+        policy.registry.catalogue.0.stored = Some(Arc::new(StoredFacts { models, ..StoredFacts::default() }));
+        policy.registry.catalogue.0.short_names = true;
+        all.name = "any-*".parse().unwrap();
+        all.upstream_model = Some("*".to_owned());
+        catalog.models.insert(all.name.clone(), all);
     }
 
     /// The objects that paths and policies edit.

@@ -19,6 +19,16 @@ pub(super) enum Outcome {
     Withheld,
 }
 
+/// The way in which the configuration has `other`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Naming {
+    Configured,
+    /// It is only the short name of a model that the wildcard `any-*` knows.
+    Short,
+    /// It is configured, and the route `front` names a dated version of it at that wildcard.
+    Dated,
+}
+
 /// A way to `other`. All but the first three lead there from the route `front`, whose first target is `own`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Path {
@@ -193,7 +203,7 @@ impl Policy {
             variants!(BudgetScope {
                 BudgetScope::Tenant(_) | BudgetScope::App(..) | BudgetScope::Key(_) => [Self::TenantBudget],
                 BudgetScope::Scenario(..) | BudgetScope::EachUser(..) => [Self::TenantBudget],
-                BudgetScope::Model(..) | BudgetScope::Shadow(_) => [Self::ModelBudget, Self::BaselineBudget],
+                BudgetScope::Model(..) | BudgetScope::KeyModel(_) | BudgetScope::Shadow(_) => [Self::ModelBudget, Self::BaselineBudget],
                 BudgetScope::Provider(_) | BudgetScope::Overhead(_) => [Self::ProviderBudget],
             }),
         ];

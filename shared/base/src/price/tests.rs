@@ -186,6 +186,7 @@ fn rates() -> impl Strategy<Value = Rates> {
                 cache_write_1h,
                 image_output,
                 web_search,
+                media: Since::default(),
             }
         },
     )

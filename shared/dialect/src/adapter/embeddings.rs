@@ -9,7 +9,7 @@ use super::{ApiAdapter, embedded_error};
 use crate::canon::{ConversionError, EmbedInput, EmbeddingsCall, EmbeddingsResponse, LossReport};
 use crate::openai::chat::OpenaiResponseDefaults;
 use crate::openai::{BadResponseError, VectorEncoding, write_embeddings};
-use crate::{cohere, mapped};
+use crate::{bedrock, cohere, mapped};
 
 impl ApiAdapter {
     /// Writes an embeddings request that asks the upstream to reject overlong input instead of truncating it.
@@ -37,7 +37,8 @@ impl ApiAdapter {
             Self::Mapped(mapping) => {
                 mapped::write_fields(mapping, &object([model, ("input", texts), dimensions]), losses)?
             }
-            Self::Responses | Self::Bedrock => {
+            Self::Bedrock => bedrock::embed::write_embed(embed, texts.as_array().map_or(&[], Vec::as_slice))?,
+            Self::Responses => {
                 return Err(ConversionError::new(
                     "model",
                     "uses an API without embeddings; choose an embedding model",
@@ -62,10 +63,15 @@ impl ApiAdapter {
             Self::Cohere => ("/embeddings/float", Some("/meta/billed_units/input_tokens")),
             Self::Ollama => ("/embeddings", Some("/prompt_eval_count")),
             Self::Mapped(mapping) => (mapping.answer.text.as_str(), mapping.answer.input_tokens.as_deref()),
-            Self::Responses | Self::Bedrock => return Err(BadResponseError::Malformed),
+            Self::Bedrock if body.get("embedding").is_some() => ("/embedding", Some("/inputTextTokenCount")),
+            Self::Bedrock => ("/embeddings/float", None),
+            Self::Responses => return Err(BadResponseError::Malformed),
         };
-        let vectors = Vec::deserialize(body.pointer(vectors).ok_or(BadResponseError::Empty)?)
-            .map_err(|_other_shape| BadResponseError::Malformed)?;
+        let found = body.pointer(vectors).ok_or(BadResponseError::Empty)?;
+        let is_single = *self == Self::Bedrock && tokens.is_some();
+        let vectors =
+            if is_single { Vec::deserialize(found).map(|only| vec![only]) } else { Vec::deserialize(found) };
+        let vectors = vectors.map_err(|_other_shape| BadResponseError::Malformed)?;
         let embeddings = EmbeddingsResponse {
             model: String::new(),
             vectors,

@@ -1,6 +1,6 @@
 //! Token usage as reported by the provider.
 
-use base::{NanoUsd, ServiceTier, Since, Tokens, ToolUses};
+use base::{MediaInput, NanoUsd, ServiceTier, Since, Tokens, ToolUses};
 
 /// Token counts of a response. `input` is the whole prompt, including cache reads and writes. `output` is everything
 /// generated, including reasoning. `None` means not reported.
@@ -14,6 +14,8 @@ pub struct ReportedUsage {
     pub cache_written: Option<u64>,
     /// Part of `input` that is audio and not cached.
     pub input_audio: Option<u64>,
+    /// Parts of `input` that are other media.
+    pub media: MediaInput<Option<u64>>,
     /// All generated tokens.
     pub output: u64,
     /// Part of `output` that is reasoning.
@@ -58,6 +60,7 @@ impl ReportedUsage {
             service_tier: Since(self.service_tier),
             tool_uses: Since(self.tools),
             reported_cost: Since(self.cost),
+            media: Since(self.media.map(|count| u32::try_from(part(count, input).0).unwrap_or(u32::MAX))),
             ..base::Usage::of_text(Tokens(input), Tokens(output))
         }
     }

@@ -27,16 +27,32 @@ pub(crate) fn read(value: &Value) -> Option<ReportedUsage> {
     let output = candidates.unwrap_or(0).saturating_add(thoughts.unwrap_or(0));
     // Any excess of the total over its parts was generated, and is billed as output.
     let output = output.max(total.unwrap_or(0).saturating_sub(input));
-    let cached_audio = modality(fields, "cacheTokensDetails", "AUDIO").unwrap_or(0);
+    let cached = |kind| modality(fields, "cacheTokensDetails", kind);
+    let fresh = |kind| {
+        // Embeddings have the second name.
+        let all = ["promptTokensDetails", "promptTokenDetails"]
+            .into_iter()
+            .find_map(|name| modality(fields, name, kind))?;
+        Some(all.saturating_sub(cached(kind).unwrap_or(0)).min(input))
+    };
     Some(ReportedUsage {
         input,
         cached: counted("cachedContentTokenCount")?.map(|cached| cached.min(input)),
-        input_audio: modality(fields, "promptTokensDetails", "AUDIO")
-            .map(|audio| audio.saturating_sub(cached_audio).min(input)),
+        input_audio: fresh("AUDIO"),
+        media: base::MediaInput {
+            image_input: fresh("IMAGE"),
+            video_input: fresh("VIDEO"),
+            cached_audio: cached("AUDIO"),
+            cached_image: cached("IMAGE"),
+        },
         output,
         thinking: thoughts.map(|thoughts| thoughts.min(output)),
         output_audio: modality(fields, "candidatesTokensDetails", "AUDIO").map(|audio| audio.min(output)),
-        output_image: modality(fields, "candidatesTokensDetails", "IMAGE").map(|image| image.min(output)),
+        output_image: ["IMAGE", "VIDEO"]
+            .into_iter()
+            .filter_map(|kind| modality(fields, "candidatesTokensDetails", kind))
+            .reduce(u64::saturating_add)
+            .map(|image| image.min(output)),
         service_tier: ["serviceTier", "trafficType"]
             .into_iter()
             .find_map(|name| tier::parse_served_tier(fields.get(name)?.as_str()?)),

@@ -112,7 +112,8 @@ pub(super) fn usage(raw: &RawValue, tokens_per_s: Option<u32>) -> Option<Usage> 
         return response::usage(raw.get());
     }
     let plausible = |count: u64| (count < MAX_PLAUSIBLE_TOKENS).then_some(Tokens(count));
-    let reported_cost = base::Since(UsageCounts::read(raw.get()).cost());
+    let counts = UsageCounts::read(raw.get());
+    let reported_cost = base::Since(counts.cost());
     if let Some(seconds) = reported.get("seconds") {
         let ms = Duration::try_from_secs_f64(seconds.as_f64()?).ok()?.as_millis();
         let audio_tokens = plausible((ms * u128::from(tokens_per_s?)).div_ceil(1_000).try_into().ok()?)?;
@@ -141,6 +142,10 @@ pub(super) fn usage(raw: &RawValue, tokens_per_s: Option<u32>) -> Option<Usage> 
         audio_input: Tokens(audio_tokens).min(input),
         audio_output: part("output", "audio_tokens").min(output),
         image_output: part("output", "image_tokens").min(output).into(),
+        media: counts
+            .media()
+            .map(|count| u32::try_from(count.unwrap_or(0).min(input.0)).unwrap_or(u32::MAX))
+            .into(),
         reported_cost,
         ..Usage::of_text(input, output)
     })

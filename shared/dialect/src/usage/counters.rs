@@ -23,7 +23,8 @@ pub(crate) struct UsageCounts {
     outer_cached: Option<u64>,
     outer_written: Option<u64>,
     input_audio: Option<u64>,
-    cached_audio: Option<u64>,
+    /// Unlike in a [`ReportedUsage`], the images include the cached ones.
+    media: base::MediaInput<Option<u64>>,
     reasoning: Option<u64>,
     /// Reasoning tokens beside `output`. `SGLang` includes them there, and Perplexity does not.
     outer_reasoning: Option<u64>,
@@ -71,13 +72,15 @@ impl UsageCounts {
             output = output.max(completion + reasoning);
         }
         let part = |count: Option<u64>, of: u64| count.map(|count| count.min(of));
-        let fresh_audio = self.input_audio.map(|audio| audio.saturating_sub(self.cached_audio.unwrap_or(0)));
+        let fresh_audio =
+            self.input_audio.map(|audio| audio.saturating_sub(self.media.cached_audio.unwrap_or(0)));
         Some(ReportedUsage {
             input,
             cached: part(self.cached.max(self.outer_cached), input),
             cache_written: part(self.written.max(self.outer_written), input),
             cache_written_1h: self.written_long.filter(|count| *count > 0),
             input_audio: part(fresh_audio, input),
+            media: self.media(),
             output,
             thinking: part(self.reasoning.max(self.outer_reasoning), output),
             output_audio: part(self.output_audio, output),
@@ -87,6 +90,13 @@ impl UsageCounts {
             cost: self.cost(),
             service_tier: None,
         })
+    }
+
+    /// The counts of media that are not zero.
+    pub(crate) fn media(&self) -> base::MediaInput<Option<u64>> {
+        let image_input =
+            self.media.image_input.map(|all| all.saturating_sub(self.media.cached_image.unwrap_or(0)));
+        base::MediaInput { image_input, ..self.media }.map(|count| count.filter(|count| *count > 0))
     }
 
     /// The cost of the whole request, if the report has a plausible one.
@@ -174,7 +184,10 @@ impl UsageCounts {
             (Side::Input, "", "audio_tokens") | (Side::Neither, _, "audio_prompt_tokens") => {
                 &mut self.input_audio
             }
-            (Side::Input, "cached_tokens_details", "audio_tokens") => &mut self.cached_audio,
+            (Side::Input, "cached_tokens_details", "audio_tokens") => &mut self.media.cached_audio,
+            (Side::Input, "cached_tokens_details", "image_tokens") => &mut self.media.cached_image,
+            (Side::Input, "", "image_tokens") => &mut self.media.image_input,
+            (Side::Input, "", "video_tokens") => &mut self.media.video_input,
             (Side::Output, "", "reasoning_tokens" | "thinking_tokens") => &mut self.reasoning,
             (Side::Output, "", "audio_tokens") => &mut self.output_audio,
             (Side::Output, "", "image_tokens") => &mut self.output_image,

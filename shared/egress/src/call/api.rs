@@ -140,7 +140,9 @@ fn default_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
             let method = if call.stream { "converse-stream" } else { "converse" };
             format!("/model/{}/{method}", signing::percent_encode(model)).into()
         }
-
+        (Dialect::Bedrock, Operation::Embeddings) => {
+            format!("/model/{}/invoke", signing::percent_encode(model)).into()
+        }
         (Dialect::Gemini, Operation::Chat) if call.stream => of_model("streamGenerateContent?alt=sse"),
         (Dialect::Gemini, Operation::Chat) => of_model("generateContent"),
         (Dialect::Gemini, Operation::Embeddings) => of_model("batchEmbedContents"),

@@ -345,7 +345,7 @@ impl AccountClient {
             Some(connection) => connection,
             None => Box::pin(self.instance.dial(host, tls, self.keep_alive)).await.ok()?,
         };
-        let recipient = Recipient { instance: &self.instance, auth: auth.as_ref() };
+        let recipient = Recipient { via: None, instance: &self.instance, auth: auth.as_ref() };
         let mut head = request::build(host, recipient, call, &[], connection.is_shared(), None)?;
         if !head.method().is_safe() {
             head.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));

@@ -3,7 +3,7 @@
 
 use base::RequestId;
 use bytes::Bytes;
-use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, HeaderMap, USER_AGENT};
+use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, HeaderMap, USER_AGENT, VIA};
 use http::{HeaderName, HeaderValue};
 use wire::catalog::response::ResponseRules;
 
@@ -11,7 +11,7 @@ use wire::catalog::response::ResponseRules;
 pub const UPSTREAM_REQUEST_ID: HeaderName = HeaderName::from_static("x-portolan-upstream-request-id");
 
 /// Client headers that are forwarded to upstreams. None carries a credential.
-const TO_UPSTREAM: [&str; 11] = [
+const TO_UPSTREAM: [&str; 12] = [
     "accept",
     "accept-language",
     "anthropic-beta",
@@ -22,6 +22,7 @@ const TO_UPSTREAM: [&str; 11] = [
     "openai-beta",
     "tracestate",
     "user-agent",
+    "via",
     "x-request-id",
 ];
 
@@ -53,6 +54,8 @@ const REQUEST_IDS: [&str; 6] = [
     "x-ds-trace-id",
 ];
 
+const VIA_PREFIX: &str = "1.1 portolan-";
+
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const X_CLIENT_REQUEST_ID: HeaderName = HeaderName::from_static("x-client-request-id");
 
@@ -83,7 +86,41 @@ pub(crate) fn upstream_name(name: &str) -> Option<HeaderName> {
 #[must_use]
 pub fn for_upstream(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
     let passing = headers.iter().filter(|(name, _value)| passes_to_upstream(name.as_str()));
-    passing.map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec())).collect()
+    let passing = passing.map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec()));
+    let mut all = Vec::new();
+    for (name, value) in passing {
+        // The names of a client's own proxies stay private.
+        if name == "via" {
+            let meshes = via_entries(&value).filter(|entry| entry.starts_with(VIA_PREFIX.as_bytes()));
+            all.extend(meshes.map(|entry| (name.clone(), entry.to_vec())));
+        } else {
+            all.push((name, value));
+        }
+    }
+    all
+}
+
+/// The entry of the header `Via` that stands for the mesh of these credentials (RFC 9110, section 7.6.3).
+#[must_use]
+pub fn via_of_mesh(credentials: &mesh::NodeCredentials) -> Option<HeaderValue> {
+    format!("{VIA_PREFIX}{:016x}", credentials.mesh_fingerprint()).try_into().ok()
+}
+
+impl crate::Egress {
+    /// Whether a request with these headers was sent by this mesh, or through it.
+    #[must_use]
+    pub fn has_sent(&self, headers: &HeaderMap) -> bool {
+        let own = self.shared.options.via.as_ref().map(HeaderValue::as_bytes);
+        headers
+            .get_all(VIA)
+            .iter()
+            .flat_map(|value| via_entries(value.as_bytes()))
+            .any(|entry| Some(entry) == own)
+    }
+}
+
+fn via_entries(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }
 
 /// Sends the gateway's request id in the header that OpenAI logs, and in `x-request-id` unless the client set that.

@@ -111,8 +111,9 @@ impl UpstreamAttempt<'_> {
         let auth = auth.cloned();
         let call = self.call.clone();
         let body = body.clone();
+        let via = self.shared.options.via.clone();
         let build = move || {
-            let recipient = Recipient { instance: &instance, auth: auth.as_ref() };
+            let recipient = Recipient { instance: &instance, auth: auth.as_ref(), via: via.as_ref() };
             request::build(&host, recipient, &call, body.as_bytes()?, absolute, span)
         };
         let head = self.shared.host.compute_for_request(build).await.map_err(interrupted)?;

@@ -1,6 +1,6 @@
 //! Builds the upstream request head: path, allowed client headers, trace context and authentication.
 
-use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST};
+use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST, VIA};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 use runtime::Host;
 use telemetry::trace::TraceContext;
@@ -12,13 +12,15 @@ use crate::credential::RequestAuth;
 use crate::pool::instance::UpstreamInstance;
 
 /// The room for the headers that the gateway and hyper add.
-const OWN_HEADERS: usize = 8;
+const OWN_HEADERS: usize = 9;
 
 /// The upstream that a request goes to, and the credential that authenticates the request there.
 #[derive(Clone, Copy)]
 pub(crate) struct Recipient<'a> {
     pub(crate) instance: &'a UpstreamInstance,
     pub(crate) auth: Option<&'a RequestAuth>,
+    /// This mesh's entry for the header `Via`.
+    pub(crate) via: Option<&'a HeaderValue>,
 }
 
 /// Builds the request head, under `span` if this node traces the call. With `absolute`, the target includes scheme and
@@ -26,7 +28,7 @@ pub(crate) struct Recipient<'a> {
 /// needs `body`.
 pub(crate) fn build(
     host: &Host,
-    Recipient { instance, auth }: Recipient<'_>,
+    Recipient { instance, auth, via }: Recipient<'_>,
     call: &CallHead,
     body: &[u8],
     absolute: bool,
@@ -72,6 +74,10 @@ pub(crate) fn build(
         let signed =
             signing::SignableRequest { method: method.as_str(), host: name, target, body, at: host.wall() };
         auth.sign(host, call.dialect, &signed, headers)?;
+    }
+    // A tool may call the gateway itself.
+    if let Some(via) = via.filter(|_via| call.mcp().is_none()) {
+        headers.append(VIA, via.clone());
     }
     let trace = match span {
         Some(span) => HeaderValue::try_from(span.to_string()).ok(),

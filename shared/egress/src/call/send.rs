@@ -412,7 +412,11 @@ impl UpstreamAttempt<'_> {
     ) -> Result<Request<()>, UpstreamFault> {
         let body = if outgoing.is_signed() { outgoing.body.as_bytes() } else { None };
         let body: &[u8] = body.map(Bytes::as_ref).unwrap_or_default();
-        let recipient = request::Recipient { instance: outgoing.permit.instance(), auth: outgoing.auth };
+        let recipient = request::Recipient {
+            instance: outgoing.permit.instance(),
+            auth: outgoing.auth,
+            via: self.shared.options.via.as_ref(),
+        };
         let head = request::build(&self.shared.host, recipient, self.call, body, absolute, attempt.span())
             .ok_or(UpstreamFault::Malformed)?;
         attempt.capture.iter().for_each(|capture| capture.on_request_head(&head, outgoing.auth));

@@ -20,6 +20,7 @@ pub(crate) const TAIL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How far a call got, reported to the code that dropped its future.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "every call starts as `Known`, which must not allocate")]
 pub enum CallProgress {
     /// The tail is known locally.
     Known(CallTail),

@@ -36,6 +36,7 @@ pub(crate) struct InstanceGroup {
     pub(crate) replicas: Arc<Lock<ReplicaBalancer>>,
     /// Whether tags, adapters, sessions or a limit on streams can keep a call from a slot that another call may take.
     pub(crate) slots_differ: bool,
+    pub(super) named: Arc<super::wildcards::NamedGroups>,
 }
 
 impl InstanceGroup {
@@ -43,7 +44,7 @@ impl InstanceGroup {
     pub(crate) fn new(
         before: Option<&Self>,
         serving: &ServingPolicy,
-        new_queue: impl FnOnce() -> SlotQueue,
+        new_queue: impl FnOnce() -> Arc<SlotQueue>,
     ) -> Self {
         let options = options(serving);
         let configured = serving.speed.map(|speed| ModelSpeed::from_measured(Some(speed)));
@@ -58,9 +59,10 @@ impl InstanceGroup {
         }
         Self {
             instances: Vec::new(),
-            queue: before.map_or_else(|| Arc::new(new_queue()), |group| Arc::clone(&group.queue)),
+            queue: before.map_or_else(new_queue, |group| Arc::clone(&group.queue)),
             replicas,
             slots_differ: false,
+            named: before.map(|group| Arc::clone(&group.named)).unwrap_or_default(),
         }
     }
 
@@ -93,6 +95,7 @@ impl InstanceGroup {
         self.slots_differ |= !spec.policy.tags.is_empty()
             || !spec.lora_adapters.is_empty()
             || spec.dialect == Dialect::Mcp
+            || spec.model.is_pattern()
             || spec.limits.streams.is_some()
             || spec.keys.iter().any(|key| key.settings.limits.streams.is_some());
         self.instances.push(instance);
@@ -204,7 +207,7 @@ impl InstanceGroup {
     }
 }
 
-fn options(serving: &ServingPolicy) -> BreakerOptions {
+pub(super) fn options(serving: &ServingPolicy) -> BreakerOptions {
     BreakerOptions {
         slow: Duration::from_millis(serving.slow_ms.into()),
         latch_after: serving.latch_after_s.map(|seconds| Duration::from_secs(seconds.into())),

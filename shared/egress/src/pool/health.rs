@@ -217,6 +217,7 @@ impl EgressState {
         self.retired.lock().retain(|member| member.outstanding() > 0);
         for group in self.groups.load().values() {
             group.replicas.lock().tick(now, jitter(now));
+            group.named_groups().iter().for_each(|named| named.replicas.lock().tick(now, jitter(now)));
             for member in group.instances.iter().filter(|member| !member.spec.origin.is_unresolved()) {
                 self.check_health(group, member, now);
                 self.observe_server(member, now);

@@ -1,21 +1,17 @@
-//! Runtime state of one upstream instance: its limits, and the permit that releases a call's slot and feeds
-//! the circuit breaker.
+//! Runtime state of one upstream instance: its limits, connections and health checks.
 
-mod learning;
+mod permit;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use base::{Mono, Name, Priority, RequestId, TenantName, Usage};
+use base::Mono;
 use runtime::Lock;
 use upstream::{
-    Availability, BreakerOutcome, HealthSignal, InstanceTicket, KeyAvailability, KeyBlock, KeyBlockReason,
-    ModelSpeed, ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
+    Availability, HealthSignal, InstanceTicket, KeyAvailability, KeyBlock, KeyBlockReason, ReplicaBalancer,
+    ServerLoad,
 };
-use wire::call::ServeAt;
 
 use crate::call::prepared::PreparedHead;
-use crate::pool::EgressState;
 use crate::pool::adapters::{self, AdapterState};
 use crate::pool::connections::ConnectionPool;
 use crate::pool::health::HealthCheckTasks;
@@ -24,14 +20,16 @@ use crate::pool::server::ServerFacts;
 use crate::pool::shares::InstanceShares;
 use crate::pool::silence::ReplicaSilence;
 use crate::pool::validators::SchemaValidators;
-use crate::pool::waiting::{SlotQueue, SlotRequest};
-use crate::pool::wildcards::MatchedName;
-use crate::{Credential, Origin, SharePermit, SharedLimits, Upstream};
+use crate::pool::waiting::SlotRequest;
+use crate::{Origin, SharedLimits, Upstream};
+pub(crate) use permit::{ChosenSeat, InstancePermit};
 
 /// One server of one model.
 #[derive(Debug)]
 pub(crate) struct UpstreamInstance {
     pub(crate) spec: Upstream,
+    /// The model whose health, pauses and quotas it tracks: for one name of a wildcard, that name.
+    pub(crate) model: base::ModelName,
     pub(crate) validators: SchemaValidators,
     pub(crate) prepared: PreparedHead,
     shares: InstanceShares,
@@ -45,7 +43,7 @@ pub(crate) struct UpstreamInstance {
 #[derive(Debug)]
 struct InstanceRuntime {
     state: Lock<upstream::InstanceLimiter>,
-    pool: Lock<ConnectionPool>,
+    pool: Arc<Lock<ConnectionPool>>,
     replicas: Arc<Lock<ReplicaBalancer>>,
     /// The instance's index in `replicas`.
     index: usize,
@@ -63,6 +61,7 @@ impl UpstreamInstance {
     ) -> Self {
         let state = Lock::new(upstream::InstanceLimiter::new(&spec.limits));
         Self {
+            model: spec.model.clone(),
             validators: SchemaValidators::of(&spec),
             prepared: PreparedHead::default(),
             shares: InstanceShares::of(&spec),
@@ -70,7 +69,7 @@ impl UpstreamInstance {
             account,
             runtime: Arc::new(InstanceRuntime {
                 state,
-                pool: Lock::default(),
+                pool: Arc::default(),
                 replicas,
                 index,
                 health_checks: Lock::default(),
@@ -78,6 +77,20 @@ impl UpstreamInstance {
                 silence: ReplicaSilence::default(),
             }),
         }
+    }
+
+    /// A wildcard's provider as the instance of one model. It shares the keys and the connections.
+    pub(super) fn for_model(
+        &self,
+        model: base::ModelName,
+        replicas: Arc<Lock<ReplicaBalancer>>,
+        index: usize,
+    ) -> Self {
+        let mut named = Self { model, ..Self::new(self.spec.clone(), self.account.clone(), replicas, index) };
+        if let Some(runtime) = Arc::get_mut(&mut named.runtime) {
+            runtime.pool = Arc::clone(&self.runtime.pool);
+        }
+        named
     }
 
     /// Whether `spec` is unchanged, so that the instance can be kept as it is.
@@ -90,6 +103,7 @@ impl UpstreamInstance {
         self.runtime.state.lock().set_limits(&spec.limits, now);
         self.runtime.health_checks.lock().reconfigure(&self.spec, &spec);
         Self {
+            model: spec.model.clone(),
             validators: SchemaValidators::of(&spec),
             prepared: PreparedHead::default(),
             shares: InstanceShares::of(&spec),
@@ -140,7 +154,7 @@ impl UpstreamInstance {
         };
         let (excluded, full) =
             self.shares.excluded_keys(limits, request, request.tried.keys_of(&self.spec.name), now);
-        match account.availability(request.key_request(), &excluded, now) {
+        match account.availability(request.key_request(&self.model), &excluded, now) {
             KeyAvailability::Free => Ok(Some(offer)),
             KeyAvailability::Full { until } => {
                 Ok(Some(full.into_iter().fold(Availability::Full { until }, Availability::best)))
@@ -160,7 +174,9 @@ impl UpstreamInstance {
         let own = self.runtime.state.lock().over_rate_until(request.call.tokens, now);
         let shared = self.shares.over_rate_until(limits, request, self.spec.keys.len(), now);
         own.max(shared).max(
-            self.account.as_ref().and_then(|account| account.over_rate_until(request.key_request(), now)),
+            self.account
+                .as_ref()
+                .and_then(|account| account.over_rate_until(request.key_request(&self.model), now)),
         )
     }
 
@@ -220,7 +236,7 @@ impl UpstreamInstance {
         let Some(account) = &self.account else { return Some((ticket, None)) };
         let (excluded, _full) =
             self.shares.excluded_keys(limits, request, request.tried.keys_of(&self.spec.name), now);
-        let key = account.acquire(request.key_request(), &excluded, now, jitter(now));
+        let key = account.acquire(request.key_request(&self.model), &excluded, now, jitter(now));
         if let Some(ticket) = ticket.as_mut().filter(|_| key.is_none()) {
             let mut state = self.runtime.state.lock();
             state.refund(ticket);
@@ -236,351 +252,6 @@ impl UpstreamInstance {
 
     pub(crate) fn outstanding(&self) -> u32 {
         self.runtime.state.lock().outstanding()
-    }
-}
-
-/// A call's slot on an instance, released on drop. Unless `set_health` was called, as after a client disconnect, the
-/// call does not affect the instance's health.
-#[derive(Debug)]
-pub(crate) struct InstancePermit {
-    instance: Arc<UpstreamInstance>,
-    queue: Arc<SlotQueue>,
-    shared: Arc<EgressState>,
-    /// `None` if the call is exempt from the instance's limits.
-    ticket: Option<InstanceTicket>,
-    key: Option<KeyPermit>,
-    /// Set if other nodes share the limits of the instance or the key.
-    share: Option<Box<SharePermit>>,
-    health: HealthSignal,
-    /// `Some` until drop.
-    replica_ticket: Option<ReplicaTicket>,
-    started: Mono,
-    is_prompt: bool,
-    is_probe: bool,
-    /// Whether it is a probe that may wait behind clients' calls, so that its timeout is no failure.
-    may_queue: bool,
-    /// Whether the answer is compared with those of other replicas.
-    watches_output: bool,
-    /// Whether such an answer had no output, once it is complete.
-    is_empty: Option<bool>,
-    /// Verification provokes errors, so only its successes count as evidence.
-    is_verification: bool,
-    tenant: TenantName,
-    priority: Priority,
-    request: RequestId,
-    /// Whether the edge has made earlier attempts for the request.
-    is_repeat: bool,
-    /// Whether a busy server has refused the call before.
-    was_refused: bool,
-    /// Whether the server may have received the request.
-    is_sent: bool,
-    /// Whether the response was already recorded in the circuit breaker.
-    has_response: bool,
-    /// Estimated time to first token of a non-streaming response.
-    first_token: Duration,
-    /// Set for a call to a wildcard model.
-    matched_name: Option<MatchedName>,
-}
-
-/// A slot at the chosen instance, with the replica set that takes it back if the instance refuses the call.
-pub(crate) struct ChosenSeat<'a> {
-    pub(crate) replicas: &'a mut ReplicaBalancer,
-    pub(crate) replica_ticket: ReplicaTicket,
-}
-
-impl InstancePermit {
-    /// Acquires a slot. Returns `None` if availability changed since it was checked.
-    pub(crate) fn acquire(
-        instance: &Arc<UpstreamInstance>,
-        ChosenSeat { replicas, mut replica_ticket }: ChosenSeat<'_>,
-        queue: &Arc<SlotQueue>,
-        shared: &Arc<EgressState>,
-        now: Mono,
-        request: SlotRequest<'_>,
-    ) -> Option<Box<Self>> {
-        let Some((ticket, key)) = instance.admit(&shared.options.limits, request, now) else {
-            replicas.end(replica_ticket);
-            return None;
-        };
-        let share =
-            instance.shares.reserve(&shared.options.limits, request, key.as_ref().map(KeyPermit::name));
-        // An adapter's or a wildcard's answers say nothing of the replica's other names.
-        let watches_output = request.call.operation.is_capped()
-            && request.call.serve_at == ServeAt::Replicas
-            && request.call.wildcard_match.is_none()
-            && !request.call.is_verification()
-            && replicas.in_flight(now).nth(1).is_some();
-        let is_prompt = request.call.responds_early();
-        if !is_prompt {
-            replicas.mark_non_streaming(&mut replica_ticket, now);
-        }
-        let instance = Arc::clone(instance);
-        let queue = Arc::clone(queue);
-        let shared = Arc::clone(shared);
-        Some(Box::new(Self {
-            instance,
-            queue,
-            shared,
-            ticket,
-            key,
-            share,
-            health: HealthSignal::Unknown,
-            replica_ticket: Some(replica_ticket),
-            started: now,
-            is_prompt,
-            is_probe: false,
-            may_queue: false,
-            watches_output,
-            is_empty: None,
-            is_verification: request.call.is_verification(),
-            tenant: request.call.tenant.clone(),
-            priority: request.call.priority,
-            request: request.call.request,
-            is_repeat: request.call.attempt > 1,
-            was_refused: request.tried.refusals > 0,
-            is_sent: false,
-            has_response: false,
-            first_token: Duration::ZERO,
-            matched_name: MatchedName::of(request.call),
-        }))
-    }
-
-    /// Checks the limits that other nodes share, for a call of about `tokens`. If this returns false, drop the permit.
-    /// An optional call leaves a busy rate to others.
-    pub(crate) async fn confirm(&mut self, tokens: u64, is_optional: bool) -> bool {
-        let Some(share) = &mut self.share else { return true };
-        let is_admitted = share.is_confirmed() || Box::pin(share.confirm()).await.is_ok();
-        if is_admitted && (!is_optional || share.has_spare_requests()) {
-            share.settle(tokens);
-            return true;
-        }
-        if let Some(ticket) = &mut self.ticket {
-            self.instance.runtime.state.lock().refund(ticket);
-        }
-        if let Some(key) = self.key.take() {
-            let now = self.shared.host.now();
-            key.cancel(now, jitter(now));
-        }
-        self.is_probe = false;
-        false
-    }
-
-    /// Marks the call as a health check. A server that rejects it as invalid still counts as alive.
-    pub(crate) const fn mark_probe(&mut self, may_queue: bool) {
-        (self.is_probe, self.may_queue) = (true, may_queue);
-    }
-
-    pub(crate) const fn watches_output(&self) -> bool {
-        self.watches_output
-    }
-
-    /// Notes whether the complete answer had output. A probe's one token need not be visible.
-    pub(crate) fn set_output(&mut self, has_output: bool, usage: Option<Usage>) {
-        let may_be_hidden = self.is_probe && usage.is_none_or(|usage| usage.output.0 > 0);
-        self.is_empty = self.watches_output.then_some(!has_output && !may_be_hidden);
-    }
-
-    /// Notes that the server may have received the request, so the request itself may be the cause of later failures.
-    pub(crate) const fn mark_sent(&mut self) {
-        self.is_sent = true;
-    }
-
-    fn success_outcome(&self, now: Mono) -> BreakerOutcome {
-        BreakerOutcome::Responded(match (self.is_probe, self.is_prompt) {
-            (true, _) => Duration::ZERO,
-            (false, true) => now.since(self.started),
-            (false, false) => self.first_token,
-        })
-    }
-
-    fn outcome(&self, health: HealthSignal, now: Mono) -> Option<BreakerOutcome> {
-        match health {
-            HealthSignal::Good => (!self.has_response).then(|| self.success_outcome(now)),
-            HealthSignal::Overloaded(_)
-            | HealthSignal::RateLimited(Some(_))
-            | HealthSignal::AccountLimited(Some(_)) => Some(BreakerOutcome::Responded(Duration::ZERO)),
-            HealthSignal::ModelMissing => self.is_probe.then_some(BreakerOutcome::Failed),
-            HealthSignal::Unknown | HealthSignal::RateLimited(None) | HealthSignal::AccountLimited(None) => {
-                self.is_probe.then(|| self.success_outcome(now))
-            }
-            HealthSignal::Busy => None,
-            HealthSignal::TimedOut => Some(BreakerOutcome::TimedOut),
-            HealthSignal::Failed
-            | HealthSignal::AuthRejected
-            | HealthSignal::ModelForbidden
-            | HealthSignal::Broken => Some(BreakerOutcome::Failed),
-        }
-    }
-
-    /// Withholds ambiguous outcomes from the circuit breaker: errors that only one request or tenant gets, and slow calls
-    /// that their clients abandoned. A health check decides instead, or else another tenant's call.
-    fn filter_outcome(
-        &self,
-        outcome: Option<BreakerOutcome>,
-        replicas: &mut ReplicaBalancer,
-        now: Mono,
-    ) -> Option<BreakerOutcome> {
-        let spec = &self.instance.spec;
-        let index = self.instance.index();
-        let was_abandoned =
-            !self.has_response && now >= self.started + Duration::from_millis(spec.serving.slow_ms.into());
-        // The queue of a full server can hold calls whose clients have left.
-        let may_queue = self.may_queue || (self.is_probe && replicas.learned_limit(index, now).is_some());
-        let failures = &mut replicas.tenant_failures;
-        let has_probe = self.instance.has_probe();
-        match outcome {
-            Some(BreakerOutcome::TimedOut) if may_queue => return None,
-            None if self.health == HealthSignal::Busy => {}
-            Some(failure @ (BreakerOutcome::Failed | BreakerOutcome::TimedOut)) => {
-                failures.record_witness(index, self.is_sent.then_some(&self.tenant));
-                // Without a health check, every further timeout would cost a client its whole wait.
-                if !self.is_sent || (failure == BreakerOutcome::TimedOut && !has_probe) {
-                    return outcome;
-                }
-                let is_retry = failures.is_retry(index, self.request) && self.is_repeat;
-                let counts = failures.record_failure(index, &self.tenant, now) && !is_retry;
-                let breaker = replicas.breaker(index)?;
-                if !counts && !self.is_probe && (has_probe || breaker.tripped().is_none()) {
-                    if !is_retry {
-                        breaker.mark_suspect(now);
-                    }
-                    return None;
-                }
-            }
-            None if self.health == HealthSignal::ModelMissing && has_probe => {
-                replicas.breaker(index)?.mark_suspect(now);
-            }
-            Some(BreakerOutcome::Responded(_))
-                if self.is_probe
-                    && self.is_empty == Some(true)
-                    && replicas.breaker(index)?.tripped() == Some(TripReason::Empty)
-                    && !replicas.occupancy(now).waits.is_empty() =>
-            {
-                return Some(BreakerOutcome::Failed);
-            }
-            None if was_abandoned && has_probe && !self.is_verification => {
-                return replicas.breaker(index)?.mark_suspect(now).then_some(BreakerOutcome::TimedOut);
-            }
-            Some(BreakerOutcome::Responded(_))
-                if self.is_probe && replicas.breaker(index)?.tripped() == Some(TripReason::Slow) =>
-            {
-                return Some(BreakerOutcome::Responded(now.since(self.started)));
-            }
-            _ if self.health == HealthSignal::Good && !self.is_probe => {
-                replicas.tenant_failures.served(&self.tenant, now);
-                replicas.tenant_failures.clear_witnesses(index);
-            }
-            Some(_) | None => {}
-        }
-        outcome
-    }
-
-    /// Records the call's outcome in the circuit breaker and releases the replica ticket.
-    fn release_replica(&mut self, health: HealthSignal, now: Mono) -> Option<()> {
-        let mut replica_ticket = self.replica_ticket.take()?;
-        let mut replicas = self.instance.runtime.replicas.lock();
-        let outcome = self.filter_outcome(self.outcome(health, now), &mut replicas, now);
-        // An error may echo client input, so one error alone must not eject the last replica while it serves other
-        // tenants.
-        let is_broken = health == HealthSignal::Broken
-            && (replicas.has_alternative(now) || !replicas.tenant_failures.serves_others(&self.tenant, now));
-        let breaker = replicas.breaker(replica_ticket.replica())?;
-        let was_in_service = breaker.tripped().is_none();
-        match outcome {
-            Some(_) if is_broken && was_in_service => breaker.open(TripReason::Broken, now, jitter(now)),
-            Some(outcome) => replicas.record(&mut replica_ticket, outcome, now, jitter(now)),
-            None => breaker.abandon(replica_ticket.generation(), now),
-        }
-        replicas.end(replica_ticket);
-        if let Some(is_empty) = self.is_empty.filter(|_| !self.is_probe) {
-            replicas.record_answer(self.instance.index(), &self.tenant, is_empty, now, jitter(now));
-        }
-        let why = replicas.breaker(self.instance.index())?.tripped().filter(|_| was_in_service)?.as_str();
-        drop(replicas);
-        tracing::warn!(upstream = %self.instance.spec.name, model = %self.instance.spec.model, why, "circuit breaker opened");
-        Some(())
-    }
-
-    pub(crate) const fn instance(&self) -> &Arc<UpstreamInstance> {
-        &self.instance
-    }
-
-    /// The name of the provider key used.
-    pub(crate) fn key(&self) -> Option<&Name> {
-        self.key.as_ref().map(KeyPermit::name)
-    }
-
-    /// The credential to authenticate with: the key's, or else the replica's.
-    pub(crate) fn credential(&self) -> Option<&Credential> {
-        self.key.as_ref().map(KeyPermit::credential).or(self.instance.spec.credential.as_ref())
-    }
-
-    /// Records that the response started. This counts as a success for the circuit breaker.
-    pub(crate) fn record_response(&mut self, now: Mono) {
-        let outcome = self.success_outcome(now);
-        if let Some(replica_ticket) = &mut self.replica_ticket {
-            let mut replicas = self.instance.runtime.replicas.lock();
-            self.shared.prefixes.backlog_changed(replica_ticket);
-            replicas.record(replica_ticket, outcome, now, jitter(now));
-        }
-        self.has_response = true;
-        if let Some(key) = &self.key {
-            key.record_response();
-        }
-    }
-
-    /// Replaces the call's reserved token estimate with its actual usage, if known.
-    pub(crate) fn settle(&mut self, usage: Option<Usage>) {
-        let now = self.shared.host.now();
-        self.learn(usage.as_ref(), now);
-        let elapsed = now.since(self.started);
-        self.first_token = ModelSpeed::from_measured(self.instance.spec.serving.speed)
-            .estimate_first_token(elapsed, usage.as_ref());
-        if let Some(usage) = usage {
-            let tokens = usage.input.saturating_add(usage.output);
-            if let Some(ticket) = &mut self.ticket {
-                self.instance.runtime.state.lock().settle(ticket, tokens.0);
-            }
-            if let Some(key) = &mut self.key {
-                key.settle(usage);
-            }
-            self.share.iter_mut().for_each(|share| share.settle(tokens.0));
-        }
-    }
-
-    /// Sets the health signal that is recorded for the instance or the key on drop.
-    pub(crate) const fn set_health(&mut self, health: HealthSignal) {
-        let is_evidence = !self.is_verification || matches!(health, HealthSignal::Good);
-        self.health = if is_evidence { health } else { HealthSignal::Unknown };
-    }
-}
-
-impl Drop for InstancePermit {
-    fn drop(&mut self) {
-        let now = self.shared.host.now();
-        if let Some(name) = self.matched_name.filter(|_| self.is_sent) {
-            self.health = self.shared.served_names.shared_signal(name, self.health);
-        }
-        self.learn(None, now);
-        let is_key_failure = self.key.is_some() && self.health.is_key_specific();
-        let health = if is_key_failure { HealthSignal::Unknown } else { self.health };
-        self.release_replica(health, now);
-        if !self.is_probe {
-            self.instance.note_call(health, now);
-        }
-        if let Some(ticket) = &mut self.ticket {
-            let mut state = self.instance.runtime.state.lock();
-            state.end_stream(ticket);
-            state.end(health, now);
-        }
-        self.share = None;
-        match &self.key {
-            None => self.shared.dispatch_queue(&self.queue),
-            Some(key) => {
-                key.end(self.health, now, jitter(now), &self.shared);
-                key.account().queues().iter().for_each(|queue| self.shared.dispatch_queue(queue));
-            }
-        }
     }
 }
 

@@ -100,7 +100,8 @@ fn key_request<'a>(
     (_name, subject, limits): &'a (Name, Arc<str>, UpstreamLimits),
     request: SlotRequest<'_>,
 ) -> ShareRequest<'a> {
-    let concurrency = limits.concurrency.filter(|_limit| !request.key_request().is_awaited);
+    let concurrency =
+        limits.concurrency.filter(|_limit| !request.key_request(&request.call.model).is_awaited);
     share_request(LimitTier::ProviderKey, subject, UpstreamLimits { concurrency, ..*limits }, request)
 }
 

@@ -68,9 +68,9 @@ impl<'a> SlotRequest<'a> {
             && !matches!(call.mcp(), Some(McpCall { owner: Some(SessionOwner::Replica(only)), .. }) if *only != spec.name)
     }
 
-    pub(crate) fn key_request(self) -> KeyRequest<'a> {
+    pub(crate) fn key_request(self, model: &'a base::ModelName) -> KeyRequest<'a> {
         KeyRequest {
-            model: &self.call.model,
+            model,
             tenant: &self.call.tenant,
             tokens: self.call.tokens,
             stream: self.call.stream,

@@ -96,6 +96,9 @@ impl JsonValue for Usage {
             cached_input cache_write audio_input output reasoning audio_output images busy_ms cache_write_1h
             image_output web_searches service_tier tool_uses reported_cost
         );
+        member(line, ",\"media\":{\"image_input\":", &self.media.image_input);
+        members!(line, self.media; video_input cached_audio cached_image);
+        line.push(b'}');
         line.push(b'}');
     }
 }

@@ -34,9 +34,27 @@ pub enum BudgetScope {
     Overhead(Name),
     /// Only the copies of calls that this model gets as shadow traffic.
     Shadow(Only<2, ModelName>),
+    /// One key's calls that are served by this model or by a model of this group.
+    KeyModel(Only<4, (Name, ModelName)>),
 }
 
 impl BudgetScope {
+    /// The key that the scope names.
+    #[must_use]
+    pub const fn key(&self) -> Option<&Name> {
+        if let Self::Key(key) | Self::KeyModel(Only((key, _))) = self { Some(key) } else { None }
+    }
+
+    /// The model or group that the scope names.
+    #[must_use]
+    pub const fn model(&self) -> Option<&ModelName> {
+        if let Self::Model(_, model) | Self::KeyModel(Only((_, model))) | Self::Shadow(Only(model)) = self {
+            Some(model)
+        } else {
+            None
+        }
+    }
+
     /// The scope's level in metrics and records.
     #[must_use]
     pub const fn level(&self) -> &'static str {
@@ -45,7 +63,7 @@ impl BudgetScope {
             Self::App(..) => "app",
             Self::Key(_) => "key",
             Self::Scenario(..) => "scenario",
-            Self::Model(..) => "model",
+            Self::Model(..) | Self::KeyModel(_) => "model",
             Self::Provider(_) | Self::Overhead(_) => "provider",
             Self::EachUser(..) => "user",
             Self::Shadow(_) => "shadow",

@@ -64,8 +64,8 @@ impl Dialect {
         }
         match self {
             Self::Openai => operation.openai_path().is_some(),
-            Self::Anthropic | Self::Responses | Self::Bedrock => matches!(operation, Chat),
-            Self::Gemini | Self::Ollama => matches!(operation, Chat | Embeddings),
+            Self::Anthropic | Self::Responses => matches!(operation, Chat),
+            Self::Gemini | Self::Ollama | Self::Bedrock => matches!(operation, Chat | Embeddings),
             Self::Cohere => matches!(operation, Chat | Embeddings | Rerank),
             Self::Mapped => matches!(operation, Chat | Embeddings | Transcriptions | Speech),
             Self::Kserve | Self::KserveGrpc | Self::Triton | Self::TritonGrpc => matches!(operation, Infer),

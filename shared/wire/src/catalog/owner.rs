@@ -59,7 +59,7 @@ impl Catalog {
             ObjectId::Key(name) => is_api_key(name),
             ObjectId::Budget(name) if self.owner(id) == Owner::Api => {
                 let scope = self.budgets.get(name).map(|budget| &budget.scope);
-                matches!(scope, Some(BudgetScope::Key(key)) if is_api_key(key))
+                matches!(scope, Some(BudgetScope::Key(key) | BudgetScope::KeyModel(base::Only((key, _)))) if is_api_key(key))
             }
             _other => false,
         }

@@ -3,10 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{ExtraPrices, HostedTool, NanoUsd, PriceVersion, ServiceTier, Since, Tokens};
+use base::{ExtraPrices, HostedTool, NanoUsd, Price, PriceVersion, ServiceTier, Since, Tokens};
 use serde::{Deserialize, Serialize};
 
-use super::{Model, Provider};
+use super::{AudioBounds, Model, Provider};
+
+/// The audio bounds of a model at the price for unlisted ones: those of the listed models that count tokens.
+const UNLISTED_AUDIO: AudioBounds =
+    AudioBounds { tokens_per_s: Some(32), least_kbps: Some(16), most_tokens: None };
 
 /// Request fields that select a service tier.
 pub const TIER_FIELDS: [&str; 3] = ["service_tier", "serviceTier", "speed"];
@@ -38,6 +42,9 @@ pub struct DefaultPrices {
     /// The fees of other hosted tools, and whether a reported cost is the charge.
     #[serde(default)]
     pub extras: Since<3, ExtraPrices>,
+    /// The estimated price of its models that have none. A price without versions turns the estimate off.
+    #[serde(default)]
+    pub unlisted: Since<4, Option<Price>>,
 }
 
 /// The policy for request fields that would raise the price, or change the model or the output cap, and have no price.
@@ -91,6 +98,12 @@ impl Model {
         // The price of a model whose tier the operator sets is already that of this tier.
         let is_set = TIER_FIELDS.iter().any(|name| self.request.set.contains_key(*name));
         let defaults = &provider.default_prices;
+        let is_typed = self.has_typed_price();
+        let estimate = self.estimated_price(provider);
+        if let Some(price) = estimate {
+            self.price = Some(self.higher_base_price(price).unwrap_or(price).clone());
+            self.audio.get_or_insert(UNLISTED_AUDIO);
+        }
         for version in self.price.iter_mut().flat_map(|price| &mut price.versions) {
             if !is_set {
                 add_service_tiers(version, defaults);
@@ -102,7 +115,27 @@ impl Model {
                 version.default_web_search(fee);
             }
             version.extras.inherit(&defaults.extras);
+            version.extras.is_estimate = estimate.is_some();
+            if !is_typed {
+                version.extras.reported_cost.get_or_insert(true);
+            }
         }
+    }
+
+    /// The price of the listed model of which this is a new version or a variant, if it is above `estimate`.
+    fn higher_base_price(&self, estimate: &Price) -> Option<&Price> {
+        let known = &self.stored_facts()?.models;
+        let base = base::wildcard::with_base_names(self.upstream_name()).find_map(|name| known.get(name))?;
+        let output = |price: &Price| price.versions.last().map(|version| version.rates.output);
+        (output(&base.price) > output(estimate)).then_some(&base.price)
+    }
+
+    /// The provider's price for unlisted models, if this model has no other.
+    #[must_use]
+    pub fn estimated_price<'a>(&self, provider: &'a Provider) -> Option<&'a Price> {
+        let lacks_price =
+            self.price.is_none() && self.policy.is_inference() && self.dialect != super::Dialect::Mcp;
+        provider.default_prices.unlisted.as_ref().filter(|price| lacks_price && !price.versions.is_empty())
     }
 
     /// The maximum input tokens of one image: `image_tokens`, or else the maximum of the model's family.

@@ -166,6 +166,7 @@ fn hosted_tools() {
     let mut uses = base::ToolUses::NONE;
     uses.set(base::HostedTool::Maps, 3);
     let prices = base::ExtraPrices {
+        is_estimate: false,
         tools: [(base::HostedTool::Other, NanoUsd(7))].into(),
         reported_cost: Some(true),
     };
@@ -179,7 +180,14 @@ fn catalogue_facts() {
     let selector = "s".to_owned();
     let date = "d".to_owned();
     let filled = vec!["f".to_owned()];
-    let stored = StoredFacts { selector, date, rank: 2, filled, models: [("m".to_owned(), facts)].into() };
+    let stored = StoredFacts {
+        kept: base::Since::default(),
+        selector,
+        date,
+        rank: 2,
+        filled,
+        models: [("m".to_owned(), facts)].into(),
+    };
     let usage = CatalogueUse { entry: Some("a".to_owned()), short_names: true, stored: Some(stored.into()) };
     golden("catalogue-facts", &usage);
 }

@@ -74,7 +74,7 @@ async fn after_a_restore_no_revoked_key_works_and_every_call_is_charged_once() {
     let requests = requests(&mesh).unwrap();
     assert_eq!(BTreeSet::from_iter(&requests).len(), requests.len());
 
-    let address = mesh.join(4, "central-four", "us").to_string();
+    let address = mesh.join(4, "central-four", "us").await.to_string();
     let add = ["members", "add", "--id", "4", "--name", "central-four", "--region", "us"];
     assert!(
         mesh.operate(&[&add[..], &["--mesh-address", &address]].concat()).unwrap().contains("central-four")

@@ -12,8 +12,8 @@ use tests::until::until;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_added_replaced_and_removed_while_writes_go_on() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let four = mesh.join(4, "central-four", "us").to_string();
-    let five = mesh.join(5, "central-five", "ap").to_string();
+    let four = mesh.join(4, "central-four", "us").await.to_string();
+    let five = mesh.join(5, "central-five", "ap").await.to_string();
     add(&mesh, "4", "central-four", "us", &four, &[]);
     add(&mesh, "5", "central-five", "ap", &five, &[]);
     assert_eq!(voters(&mesh), [1, 2, 3, 4, 5]);
@@ -26,7 +26,7 @@ async fn members_are_added_replaced_and_removed_while_writes_go_on() {
     }
     writes_are_taken(&mesh, "three-of-five");
 
-    let six = mesh.join(6, "central-six", "us").to_string();
+    let six = mesh.join(6, "central-six", "us").await.to_string();
     add(&mesh, "6", "central-six", "us", &six, &["--replaces", "2"]);
     assert_eq!(voters(&mesh), [1, 3, 4, 5, 6], "the killed member is replaced");
     mesh.restart("central-four");

@@ -14,6 +14,7 @@ const SCOPES = [
   { value: "each", label: "Each end user of a team", fields: ["tenant"] },
   { value: "scenario", label: "A scenario", fields: ["tenant", "scenario"] },
   { value: "model", label: "A model", fields: ["model"], operator: true },
+  { value: "key_model", label: "A key at one model", fields: ["key", "model"] },
   { value: "provider", label: "A provider", fields: ["provider"], operator: true },
 ];
 const MODES = [

@@ -20,9 +20,9 @@ export const isMcpServer = (model) => model.operations?.includes("mcp") ?? false
  */
 export const isInference = (model) => !isMcpServer(model) && !model.operations?.some((/** @type {string} */ one) => one === "passthrough");
 
-/** The price that is in effect now. @param {Api.ConfigModel} model */
+/** The price that is in effect today, outside special hours. @param {Api.ConfigModel} model */
 export function currentPrice({ price }) {
-  return [price ?? []].flat().findLast(({ from }) => from == null || !(new Date(from).getTime() > Date.now()));
+  return [price ?? []].flat().findLast(({ from, hours }) => !hours && (from == null || !(new Date(from).getTime() > Date.now())));
 }
 
 export const { dollars } = fmt;

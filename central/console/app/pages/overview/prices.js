@@ -4,14 +4,14 @@ import { fmt, href, useApi, usePaged } from "../../lib.js";
 import { Badge, Table } from "../../ui.js";
 import { isMcpServer } from "../models/parts.js";
 
-/** @typedef {{from?: string, input?: string | number, cached_input?: string | number, output?: string | number, tiers?: unknown[]}} Price */
+/** @typedef {{from?: string, hours?: unknown, input?: string | number, cached_input?: string | number, output?: string | number, tiers?: unknown[]}} Price */
 
 const dollars = new Intl.NumberFormat("en-US", { style: "currency", currency: "USD", maximumFractionDigits: 6 }).format;
 
 /** The version of a model's price that is in force. @param {Api.ConfigModel} model */
 function priceOf(model) {
   const versions = /** @type {Price[]} */ ([model.price ?? []].flat());
-  return versions.findLast(({ from }) => !from || Date.parse(from) <= Date.now());
+  return versions.findLast(({ from, hours }) => !hours && (!from || Date.parse(from) <= Date.now()));
 }
 
 /** @param {(price: Price) => string | number | undefined} rate @returns {(model: Api.ConfigModel) => string} */

@@ -38,7 +38,7 @@ export function SpendStats({ report: { total, previous, currency }, period }) {
     if (before === undefined) return "The period before is not retained";
     return before > 0 ? `${changeText(value, before)} against ${format(before)} before` : "None in the period before";
   };
-  const requests = total.estimated > 0 ? `${fmt.count(total.estimated)} with estimated usage` : against(total.calls, previous?.calls, fmt.compact);
+  const requests = total.estimated > 0 ? `${fmt.count(total.estimated)} with estimated or unknown cost` : against(total.calls, previous?.calls, fmt.compact);
   return html`<${Stats}>
     <${Stat} label=${period ? `Spend in ${period}` : "Spend"} value=${money(total.cost)} hint=${against(total.cost, previous?.cost, money)} />
     <${Stat} label="Requests" value=${fmt.count(total.calls)} hint=${requests} />

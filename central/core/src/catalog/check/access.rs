@@ -45,7 +45,7 @@ impl Checker<'_> {
     pub(super) fn private_substitutes(&mut self, tenant: &Tenant) {
         let catalog = self.catalog;
         for name in tenant.policy.substitutes.values().flat_map(|substitutes| &substitutes.models) {
-            let exists = catalog.models.contains_key(name) || catalog.groups.contains_key(name);
+            let exists = catalog.has_target(name);
             if exists && !catalog.offers_target(name, Some(&tenant.name)) {
                 let message =
                     format!("{name:?} is private to other tenants; add {} to its `tenants`", tenant.name);
@@ -121,7 +121,7 @@ impl Checker<'_> {
 /// A failed verification is no problem here: it must not keep the rest of the configuration from being applied.
 fn target_problem(catalog: &Catalog, RouteTarget { model: name, .. }: &RouteTarget) -> Option<String> {
     let withheld = |name: &base::ModelName| {
-        let status = catalog.models.get(name)?.policy.lifecycle.status;
+        let status = catalog.find_model(name.as_str())?.policy.lifecycle.status;
         matches!(status, ModelStatus::Draft | ModelStatus::Disabled).then_some(status.as_str())
     };
     if name.is_pattern() {
@@ -134,7 +134,7 @@ fn target_problem(catalog: &Catalog, RouteTarget { model: name, .. }: &RouteTarg
         return has_none
             .then(|| format!("names the group {name:?}, which has no live model; change the rule first"));
     }
-    if !catalog.models.contains_key(name) {
+    if !catalog.has_target(name) {
         return Some(format!("names {name:?}, which is no model or group; add it, or change the rule"));
     }
     withheld(name)

@@ -19,6 +19,12 @@ pub(in crate::catalog) fn problems(old: &Catalog, new: &Catalog) -> Vec<CatalogP
         new.tenants.values().for_each(|tenant| checker.grants(tenant));
         new.tenants.values().for_each(|tenant| checker.private_substitutes(tenant));
         new.tenants.values().for_each(|tenant| checker.mcp_substitutes(tenant));
+        // A wildcard may no longer serve a model that a budget or a tenant names.
+        if new.models.keys().any(base::ModelName::is_pattern)
+            && !new.wildcard_references().into_iter().all(|name| new.has_target(name))
+        {
+            return super::check(new);
+        }
     } else if old.tenants.diff(&new.tenants).any(|tenant| tenant.new.is_none()) {
         checker.audiences();
     }

@@ -20,8 +20,8 @@ impl Checker<'_> {
                 Some(group) => group.models.as_slice(),
                 None => std::slice::from_ref(&target.model),
             });
-            let models = names.filter_map(|name| catalog.models.get(name));
-            self.shadow(&ObjectId::Route(route.name.clone()), shadow, models);
+            let models: Vec<_> = names.filter_map(|name| catalog.find_model(name.as_str())).collect();
+            self.shadow(&ObjectId::Route(route.name.clone()), shadow, models.iter().map(AsRef::as_ref));
         }
     }
 
@@ -61,7 +61,7 @@ impl Checker<'_> {
         primaries: impl IntoIterator<Item = &'m Model>,
     ) {
         let name = settings.model.as_str();
-        let message = match self.catalog.models.get(name) {
+        let message = match self.catalog.find_model(name).as_deref() {
             None => format!("no model {name:?}; name one under `models`, not a group or route"),
             Some(shadow) if shadow.name.is_pattern() => format!("{name:?} is a wildcard; name one model"),
             Some(shadow) => match primaries.into_iter().find(|primary| primary.shares_upstream(shadow)) {

@@ -28,7 +28,7 @@ impl Checker<'_> {
 
     fn moderation_model(&mut self, id: &ObjectId, name: &ModelName) {
         let models = guard_reach::models_of(self.catalog, name);
-        if name.is_pattern() || !self.is_callable_name(name) {
+        if name.is_pattern() || !(self.is_callable_name(name) || self.catalog.has_target(name)) {
             self.add(id, "external.model", unknown_name_message(name));
         } else if !models.iter().any(|model| model.operations.contains(&Operation::Moderations)) {
             self.add(

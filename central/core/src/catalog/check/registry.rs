@@ -105,9 +105,7 @@ impl Checker<'_> {
                 self.add(id, "substitutes", unknown_name_message(name));
             }
             for other in &substitutes.models {
-                if other.is_pattern()
-                    || !(catalog.models.contains_key(other) || catalog.groups.contains_key(other))
-                {
+                if other.is_pattern() || !catalog.has_target(other) {
                     let message = format!(
                         "{other:?} cannot replace {name:?}; a substitute must be a model or a group, without `*`"
                     );

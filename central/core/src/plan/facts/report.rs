@@ -51,7 +51,7 @@ pub(in crate::plan) fn problems(current: &Catalog, next: &Catalog, level: u16) -
 pub(in crate::plan) fn newer_note(next: &Catalog, level: u16) -> Option<String> {
     let models = next.models.values().filter(|_model| Feature::ModelFacts.exists_at(level));
     let mut newer: Vec<_> =
-        models.filter_map(|model| newer_prices(model, next)).take(MAX_NOTED + 1).collect();
+        models.filter_map(|model| newer_prices(model, next, level)).take(MAX_NOTED + 1).collect();
     if let Some(last) = newer.get_mut(MAX_NOTED) {
         "others".clone_into(last);
     }
@@ -64,15 +64,14 @@ pub(in crate::plan) fn newer_note(next: &Catalog, level: u16) -> Option<String> 
     })
 }
 
-fn newer_prices(model: &Model, next: &Catalog) -> Option<String> {
+fn newer_prices(model: &Model, next: &Catalog, level: u16) -> Option<String> {
     let stored = model.stored_facts();
-    let is_typed =
-        model.price.is_some() && stored.is_none_or(|of| of.filled.iter().all(|one| one != "price"));
+    let is_typed = model.price.is_some() && stored.is_none_or(|of| !of.fills("price"));
     if is_typed || stored.is_some_and(|stored| stored.date.as_str() >= model_facts::date()) {
         return None;
     }
     let source = Some(FactSource::of(model, next)).filter(FactSource::is_hosted)?;
-    let newer = stored.map(|stored| updated(stored, &source)).or_else(|| source.look_up())?;
+    let newer = stored.map(|stored| updated(stored, &source, level)).or_else(|| source.look_up(level))?;
     let before = |name: &str| stored.and_then(|stored| stored.models.get(name));
     let changed =
         newer.models.iter().filter(|(name, now)| before(name).is_none_or(|old| old.price != now.price));
@@ -85,7 +84,10 @@ fn newer_prices(model: &Model, next: &Catalog) -> Option<String> {
 }
 
 fn summary(facts: Option<&ModelFacts>) -> String {
-    let Some(version) = facts.and_then(|facts| facts.price.versions.last()) else { return "none".to_owned() };
+    let Some(version) = facts.and_then(|facts| facts.price.versions.iter().rfind(|one| one.hours.is_empty()))
+    else {
+        return "none".to_owned();
+    };
     format!("${} in and ${} out", decimal::text(version.rates.input), decimal::text(version.rates.output))
 }
 
@@ -101,14 +103,18 @@ pub(in crate::plan) fn add_known_models(forms: &mut [Value; 2], models: [Option<
         let known: Value = if is_compared { each.collect() } else { count(model).into() };
         if let Some(fields) = form.as_object_mut() {
             fields.insert("known_models".to_owned(), known);
+            let kept = model
+                .and_then(Model::stored_facts)
+                .map(|stored| stored.kept.len())
+                .filter(|count| *count > 0);
+            fields.extend(kept.map(|count| ("kept_names".to_owned(), count.into())));
         }
     }
 }
 
 /// The warning that an edit of a price from the catalogue leaves some of its rates as they were.
 pub(in crate::plan) fn kept_rates_warning(old: &Model, new: &Model) -> Option<String> {
-    let is_filled =
-        |model: &Model| model.stored_facts().is_some_and(|of| of.filled.iter().any(|one| one == "price"));
+    let is_filled = |model: &Model| model.stored_facts().is_some_and(|of| of.fills("price"));
     if !is_filled(old) || is_filled(new) || old.price == new.price {
         return None;
     }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use base::{Price, Rates};
+use base::{Feature, Price, Rates};
 use wire::catalog::policy::listing::{ANY_NAME, ModelFacts, StoredFacts, has_cloud_tag};
-use wire::catalog::{Catalog, Dialect, Model, Operation};
+use wire::catalog::{Catalog, Dialect, Model, Operation, Provider};
 
 use crate::collect::CollectOrdered as _;
 use crate::model_facts::{self, NONE, SELF_HOSTED, Service};
@@ -55,9 +55,9 @@ impl FactSource {
     }
 
     /// The entries in this release's catalogue; `None` if it has none.
-    pub(super) fn look_up(&self) -> Option<StoredFacts> {
+    pub(super) fn look_up(&self, level: u16) -> Option<StoredFacts> {
         let models = match self.service {
-            Some(service) => self.entries(service),
+            Some(service) => self.entries(service, level),
             None if self.is_self_hosted => {
                 BTreeMap::from([(ANY_NAME.to_owned(), ModelFacts { price: free(), ..ModelFacts::default() })])
             }
@@ -65,20 +65,45 @@ impl FactSource {
         };
         let rank = model_facts::services().iter().position(|one| Some(one) == self.service);
         (!models.is_empty()).then(|| StoredFacts {
-            selector: self.selector.clone(),
-            date: model_facts::date().to_owned(),
             rank: rank.and_then(|rank| u16::try_from(rank).ok()).unwrap_or(u16::MAX),
-            filled: Vec::new(),
             models,
+            ..self.without_entries()
         })
     }
 
-    fn entries(&self, service: &Service) -> BTreeMap<String, ModelFacts> {
+    pub(super) fn without_entries(&self) -> StoredFacts {
+        StoredFacts {
+            selector: self.selector.clone(),
+            date: model_facts::date().to_owned(),
+            rank: u16::MAX,
+            ..StoredFacts::default()
+        }
+    }
+
+    /// The entry of a single model at its wildcard, which may be older or newer than this release's.
+    pub(super) fn entry_at(&self, wildcard: &Model) -> Option<StoredFacts> {
+        let is_implied =
+            !self.model.name.is_pattern() && self.model.policy.registry.catalogue.entry.is_none();
+        let all = wildcard.stored_facts().filter(|_all| is_implied)?;
+        let models = BTreeMap::from([(ANY_NAME.to_owned(), all.entry(self.model.upstream_name())?.clone())]);
+        Some(StoredFacts { date: all.date.clone(), rank: all.rank, models, ..self.without_entries() })
+    }
+
+    /// Fits an entry to the model's dialect and to the mesh's `level`; `None` if it has no operation then.
+    pub(super) fn fitted(&self, mut facts: ModelFacts, level: u16) -> Option<ModelFacts> {
+        let dialect = self.model.dialect;
+        facts.operations.retain(|one| dialect.supports(*one));
+        if !Feature::DetailedPrices.exists_at(level) {
+            facts.price.simplify();
+            facts.operations.retain(|one| dialect != Dialect::Bedrock || *one == Operation::Chat);
+        }
+        (!facts.operations.is_empty()).then_some(facts)
+    }
+
+    fn entries(&self, service: &Service, level: u16) -> BTreeMap<String, ModelFacts> {
         let model = &self.model;
         let entry = |key: &str, name: &str| {
-            let mut facts = service.facts(name, &self.host)?;
-            facts.operations.retain(|one: &Operation| model.dialect.supports(*one));
-            (!facts.operations.is_empty()).then(|| (key.to_owned(), facts))
+            Some((key.to_owned(), self.fitted(service.facts(name, &self.host)?, level)?))
         };
         if model.name.is_pattern() {
             let matching = service.names().filter(|name| model.matched_part(name).is_some());
@@ -88,6 +113,13 @@ impl FactSource {
         let name = named.map_or_else(|| model.upstream_name(), |(_service, name)| name);
         entry(ANY_NAME, name).into_iter().collect_map()
     }
+}
+
+/// The estimated price of the models of a new provider that the catalogue lacks.
+pub(super) fn unlisted_price(provider: &Provider) -> Option<Price> {
+    let host = host(&provider.base_url);
+    let stated = provider.policy.catalogue.as_deref();
+    stated.map_or_else(|| model_facts::of_host(&host), model_facts::service)?.dearest_ordinary_price(&host)
 }
 
 fn free() -> Price {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base::{KeyHash, NanoUsd, Price, Rates, Tokens};
 
 use super::*;
-use crate::plan::{ResolvedChange, resolve};
+use crate::plan::{ResolvedChange, edit, resolve};
 use crate::yaml::{self, SourceFile};
 
 const FILE: &str = "
@@ -177,7 +177,7 @@ fn a_hosted_model_behind_a_replica_is_not_free() {
 }
 
 #[test]
-fn an_added_model_follows_its_wildcard_and_a_defined_one_shares_only_its_budgets() {
+fn copies_and_defined_models_follow_their_wildcard() {
     let edit = "
 tenants: [{name: t}]
 models: [{name: 'openai/*', provider: p, short_names: true, tenants: [t], output_cap: 9, limits: {concurrency: 1}}]
@@ -185,13 +185,11 @@ routes: [{name: chat, tenants: [t], targets: [gpt-4.1, openai/gpt-4.1-mini]}]
 ";
     let catalog = applied(&applied(&Catalog::default(), FILE), edit);
     let all = model(&catalog, "openai/*");
-    for added in ["gpt-4.1", "openai/gpt-4.1-mini"].map(|name| model(&catalog, name)) {
+    let names = ModelNames::of(&catalog);
+    for added in ["gpt-4o", "gpt-4.1", "openai/gpt-4.1-mini"].map(|name| model(&catalog, name)) {
         assert_eq!((&added.policy.audience, added.output_cap), (&all.policy.audience, Some(Tokens(9))));
-        assert_eq!(catalog.limiting_wildcard(added).map(|of| &of.name), Some(&all.name));
+        assert_eq!(names.bindings(added).limiter, all.name);
     }
-    let defined = model(&catalog, "gpt-4o");
-    assert_ne!(defined.limits, all.limits);
-    assert_eq!(catalog.wildcard_of(defined).map(|of| &of.name), Some(&all.name));
     assert_eq!(plan(&catalog, edit, 3).plan.steps, []);
 }
 
@@ -211,4 +209,109 @@ fn a_preset_prices_hosted_tools_unless_unpriced_ones_are_allowed() {
         let prices = &catalog.providers.values().next().unwrap().default_prices;
         assert_eq!(prices.extras.fee(base::HostedTool::CodeExecution), expected, "{policy}");
     }
+}
+
+#[test]
+fn from_level_4_a_plan_makes_no_copy_and_keeps_the_stored_ones() {
+    let new = plan(&Catalog::default(), FILE, 4);
+    assert_eq!(new.faults, []);
+    assert!(!new.next.models.contains_key("gpt-4.1"));
+    assert_eq!(cents(&new.next.find_model("gpt-4.1").unwrap()), Some(200));
+    for text in [FILE, &yaml::export(&new.next).to_string()] {
+        assert_eq!(plan(&new.next, text, 4).plan.steps, []);
+    }
+    assert_eq!(plan(&applied(&Catalog::default(), FILE), FILE, 4).plan.steps, []);
+    assert_eq!(plan(&new.next, "routes: [{name: r, targets: [gpt-4.l]}]", 4).faults.len(), 1);
+}
+
+#[test]
+fn a_discount_scales_the_rates_that_it_leaves_out() {
+    let text = "models: [{name: gpt-5.5, provider: p, price: {input: 4, output: 24}}]";
+    let catalog = applied(&applied(&Catalog::default(), FILE), text);
+    let price = model(&catalog, "gpt-5.5").price.as_ref().unwrap();
+    assert_eq!(price.versions[0].rates.cached_input, Some(NanoUsd(400_000_000)));
+    assert_eq!(plan(&catalog, text, 3).plan.steps, []);
+}
+
+#[test]
+fn each_kind_of_token_has_its_rate_at_each_hour() {
+    let cost = |service, name, at: &str, usage: base::Usage| {
+        let price = model_facts::service(service).unwrap().facts(name, "").unwrap().price;
+        let at =
+            base::WallMs::from_millis(at.parse::<jiff::Timestamp>().unwrap().as_millisecond().unsigned_abs());
+        assert_eq!(price.at(price.version_time(at).unwrap()), price.at(at));
+        assert_eq!(yaml::prices::parse(&yaml::prices::to_json(&price).to_string()).as_ref(), Some(&price));
+        price.at(at).unwrap().cost(&usage).0 / 1_000
+    };
+    let text = base::Usage::of_text(Tokens(1_000), Tokens(0));
+    let friday = "2027-01-01T02:00:00Z";
+    let video = base::MediaInput { video_input: 500, ..base::MediaInput::default() }.into();
+    assert_eq!(cost("gemini", "gemini-embedding-2", friday, text), 200);
+    assert_eq!(cost("gemini", "gemini-embedding-2", friday, base::Usage { media: video, ..text }), 6_100);
+    let cached = base::Usage { cached_input: text.input, ..text };
+    let audio = base::MediaInput { cached_audio: 500, ..base::MediaInput::default() }.into();
+    assert_eq!(cost("gemini", "gemini-2.5-flash", friday, cached), 30);
+    assert_eq!(cost("gemini", "gemini-2.5-flash", friday, base::Usage { media: audio, ..cached }), 65);
+    let times = [
+        friday,
+        "2027-01-01T04:00:00Z",
+        "2027-01-01T09:59:59Z",
+        "2027-01-01T23:59:59Z",
+        "2027-01-02T02:00:00Z",
+    ];
+    assert_eq!(times.map(|at| cost("deepseek", "deepseek-flash", at, text)), [300, 150, 300, 150, 150]);
+}
+
+#[test]
+fn a_version_keeps_the_restrictions_of_its_model_despite_a_public_second_name() {
+    let text = "
+tenants: [{name: a}]
+models:
+  - {name: o1-pro, provider: p, tenants: [a], output_cap: 50}
+  - {name: second, provider: p, upstream_model: o1-pro}";
+    let resolved = plan(&plan(&Catalog::default(), FILE, 4).next, text, 4);
+    assert_eq!(resolved.faults, []);
+    for name in ["openai/o1-pro-2025-03-19", "openai/O1-pro-2031-01-01:a:b"] {
+        let version = resolved.next.find_model(name).unwrap();
+        assert!(version.policy.audience.is_private() && version.output_cap == Some(Tokens(50)), "{name}");
+    }
+    let mut newer = resolved.next.find_model("openai/o1-pro-2031-01-01").unwrap().into_owned();
+    newer.inherit_pricing(resolved.next.providers.values().next().unwrap());
+    assert_eq!(cents(&newer), Some(15_000));
+}
+
+#[test]
+fn a_model_that_only_a_route_names_can_be_edited_defined_and_granted() {
+    let catalog = plan(&Catalog::default(), FILE, 4).next;
+    let id = edit::find(&catalog, "model", &["gpt-4.1".to_owned()]).unwrap().pop_first().unwrap();
+    let file = edit::edited_file(&catalog, &id, &["output_cap=7".parse().unwrap()]).unwrap();
+    let edited = plan(&catalog, &file.text, 4).next;
+    let edited = model(&edited, "gpt-4.1");
+    assert!(edited.output_cap == Some(Tokens(7)) && edited.stored_facts().unwrap().fills("price"));
+    assert_eq!(edit::remove(&catalog, &[id].into(), &PlanContext::default()).faults.len(), 1);
+
+    let text = "models: [{name: openai/gpt-4.1-mini, provider: p}]";
+    let defined = plan(&catalog, text, 4).next;
+    assert_eq!(model(&defined, "openai/gpt-4.1-mini").upstream_name(), "gpt-4.1-mini");
+    assert_eq!(plan(&defined, text, 4).plan.steps, []);
+    assert_eq!(
+        plan(&catalog, "tenants: [{name: t, provider_ids: [{model: gpt-4.1, ids: [vs_1]}]}]", 4).faults,
+        []
+    );
+}
+
+#[test]
+fn a_new_reseller_takes_only_names_that_the_maker_cannot_have() {
+    let text = "
+providers: [{name: r, preset: openrouter, credential: x}]
+models: [{name: 'r/*', provider: r, short_names: true}]";
+    let names = ModelNames::of(&plan(&plan(&Catalog::default(), FILE, 4).next, text, 4).next);
+    let is_taken =
+        |name: &str| name.starts_with("openai/") && names.locate(name).unwrap().0.name.as_str() == "r/*";
+    let taken: Vec<_> =
+        names.known_names().map(|name| name.to_string()).filter(|name| is_taken(name)).collect();
+    assert!(
+        !taken.is_empty() && taken.iter().all(|name| name.contains("gpt-oss") || name.contains(':')),
+        "{taken:?}"
+    );
 }

@@ -56,10 +56,42 @@ fn a_reload_reports_its_result_and_neither_it_nor_a_rollback_ends_a_pause() {
     assert!(refused.status.code() == Some(3) && stderr(&refused).contains("config.yaml:1:"), "{refused:?}");
 }
 
+#[test]
+fn a_gateway_is_never_its_own_provider_but_can_be_anothers() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    let key = word_after(&printed, "Key: ");
+    let url = gateway.url.clone();
+    drop(gateway);
+    let (gateway, _printed) = start_with_key(&site, &url, key);
+    assert_eq!(send(&gateway, key, "gpt-5-mini").0, 200);
+
+    let outer = Site::new();
+    let (front, printed) = start_with_key(&outer, &gateway.url, key);
+    let front_key = word_after(&printed, "Key: ");
+    assert_eq!(send(&front, front_key, "gpt-5-mini").0, 200);
+    site.write("key", front_key);
+    site.json(&format!("providers edit openai --base-url {} --key-file key --json", front.url));
+    let (status, body) = send(&front, front_key, "gpt-5-mini");
+    assert!(status == 400 && body.contains("has come back"), "{status} {body}");
+}
+
+/// Returns the status and the whole response.
+pub(super) fn send(gateway: &Running, key: &str, model: &str) -> (u16, String) {
+    let body = format!(r#"{{"model": "{model}", "messages": [{{"role": "user", "content": "hi"}}]}}"#);
+    let response =
+        exchange(&gateway.url, "POST /v1/chat/completions", key, "content-type: application/json\r\n", &body);
+    (response[9..12].parse().unwrap(), response)
+}
+
 /// Starts a gateway with an OpenAI key for the imitation at `provider`, and returns its output.
-fn start(site: &Site, provider: &str) -> (Running, String) {
+pub(super) fn start(site: &Site, provider: &str) -> (Running, String) {
+    start_with_key(site, provider, "a-provider-key")
+}
+
+fn start_with_key(site: &Site, provider: &str, key: &str) -> (Running, String) {
     let mut command = site.command("serve --listen 127.0.0.1:0");
-    command.env("OPENAI_API_KEY", "a-provider-key").env("OPENAI_BASE_URL", format!("{provider}/v1"));
+    command.env("OPENAI_API_KEY", key).env("OPENAI_BASE_URL", format!("{provider}/v1"));
     let mut running =
         Running { process: command.stdout(Stdio::piped()).spawn().unwrap(), url: String::new() };
     let mut reader = BufReader::new(running.process.stdout.take().unwrap());
@@ -71,6 +103,6 @@ fn start(site: &Site, provider: &str) -> (Running, String) {
     (running, printed)
 }
 
-fn word_after<'a>(text: &'a str, label: &str) -> &'a str {
+pub(super) fn word_after<'a>(text: &'a str, label: &str) -> &'a str {
     text.split_once(label).unwrap().1.split(' ').next().unwrap()
 }

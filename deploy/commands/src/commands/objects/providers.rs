@@ -6,7 +6,8 @@ use wire::catalog::ObjectKind;
 
 use super::write::ObjectChange;
 use crate::args::objects::WriteArgs;
-use crate::failure::CliResult;
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult};
 use crate::{out, sources};
 
 /// A provider whose key is in one of the variables that its own SDK reads.
@@ -46,6 +47,26 @@ impl DetectedProvider {
         self.base_url.clone().or_else(|| Some(preset(self.preset())?.get("base_url")?.as_str()?.to_owned()))
     }
 
+    /// Whether the variables are those of a client: they have a key of this mesh, or its `port` on this machine.
+    pub(crate) async fn names_gateway(
+        &self,
+        admin: &AdminClient,
+        port: Option<u16>,
+    ) -> Result<bool, CliError> {
+        let url = self.base_url.as_ref().and_then(|url| url.parse::<http::Uri>().ok());
+        let is_local =
+            |url: &http::Uri| matches!(url.host(), Some("localhost" | "127.0.0.1" | "0.0.0.0" | "[::1]"));
+        if port.is_some() && url.filter(is_local).and_then(|url| url.port_u16()) == port {
+            return Ok(true);
+        }
+        let key = sources::variable(self.key_variable).unwrap_or_default();
+        let hash = format!("sha256:{}", crate::names::sha256_hex(key.trim()));
+        Ok(super::all(admin, ObjectKind::Key, "")
+            .await?
+            .iter()
+            .any(|known| super::cell(known, "hash") == hash))
+    }
+
     /// The fields of the provider besides its name.
     pub(crate) fn fields(&self) -> Value {
         json!({"preset": self.preset(), "base_url": self.base_url, "credential": {"env": self.key_variable}})
@@ -68,10 +89,7 @@ pub(super) fn defaults(options: &WriteArgs) -> (Value, Vec<ObjectChange>) {
     let name = options.name.as_str();
     let preset = options.value("preset").or_else(|| preset(name).map(|_known| name));
     let service = preset.and_then(model_facts::of_preset);
-    // A key that the user did not name goes only to the address at which the provider's SDK would use it.
-    let is_explicit = ["base-url", "key-env", "key-file"].iter().any(|flag| options.values(flag).is_some())
-        || !options.fields.is_empty();
-    let detected = service.filter(|_service| !is_explicit).and_then(DetectedProvider::of);
+    let detected = detected(service, options);
     let has_key =
         detected.is_some() || options.value("key-env").or_else(|| options.value("key-file")).is_some();
     if let Some(variable) =
@@ -90,6 +108,25 @@ pub(super) fn defaults(options: &WriteArgs) -> (Value, Vec<ObjectChange>) {
         None => vec![all_models(name, service.is_some() && preset == Some(name))],
     };
     (json!({"preset": preset, "base_url": base_url, "credential": credential}), models)
+}
+
+/// Refuses to take a new provider's key from variables that are set for a client of this mesh.
+pub(super) async fn check_variables(admin: &AdminClient, options: &WriteArgs) -> CliResult {
+    let service = model_facts::of_preset(options.value("preset").unwrap_or(&options.name));
+    match detected(service, options) {
+        Some(found) if found.names_gateway(admin, None).await? => {
+            Err(super::usage_error(format!("{} has a key of this gateway", found.key_variable))
+                .hint("give the provider's own key with --key-env or --key-file"))
+        }
+        _of_provider => Ok(()),
+    }
+}
+
+/// A key that the user did not name goes only to the address at which the provider's SDK would use it.
+fn detected(service: Option<&'static Service>, options: &WriteArgs) -> Option<DetectedProvider> {
+    let is_explicit = ["base-url", "key-env", "key-file"].iter().any(|flag| options.values(flag).is_some())
+        || !options.fields.is_empty();
+    service.filter(|_service| !is_explicit).and_then(DetectedProvider::of)
 }
 
 /// Refuses a new provider that has neither a preset nor an address.

@@ -9,7 +9,8 @@ use settings::{SettingError, escape_controls};
 use wire::catalog::{ObjectId, ObjectKind};
 
 use super::{
-    all, cell, existing_name, fetch, fields, finish, parse_id, providers, resolve_name, tenants, usage_error,
+    all, cell, existing_name, fetch, fields, finish, lists, parse_id, providers, resolve_name, tenants,
+    usage_error,
 };
 use crate::args::objects::{FlagEffect, Noun, WriteArgs};
 use crate::client::AdminClient;
@@ -92,20 +93,21 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
         return Err(usage_error("no change was given")
             .hint(format!("add options or PATH=VALUE; see `{} --help`", noun.command("edit"))));
     }
-    let name = match (options.is_new, kind) {
-        (true, ObjectKind::Tenant) => names::identifier(&options.name),
-        (true, ObjectKind::Provider) => providers::check_known(options).map(|()| options.name.clone())?,
-        (true, _) => options.name.clone(),
-        (false, _) => existing_name(admin, noun, &options.name).await?,
-    };
-    let fields = fields::of_flags(kind, options)?;
+    let name = checked_name(admin, noun, options).await?;
+    let mut fields = fields::of_flags(kind, options)?;
+    let mut base = given.base.map(Epoch);
+    if !options.is_new && lists::has_any(&fields) {
+        base = base.or(Some(current_epoch(admin).await?));
+        lists::merge(&mut fields, &fetch(admin, kind, &name).await?);
+    }
     let needs_files = |effect| matches!(effect, FlagEffect::Credential(_) | FlagEffect::ApplyTo(_));
     if !options.is_new && !options.flags.iter().any(|(flag, _values)| needs_files(flag.effect)) {
         let set =
             fields.iter().map(|(path, value)| format!("{path}={}", escape_controls(&value.to_string())));
         let set = set.chain(options.fields.iter().cloned()).collect();
-        let done: ChangeResponse =
-            admin.post("/v1/set", &edit::request(kind.as_str(), vec![name], set, given)).await?;
+        let mut request = edit::request(kind.as_str(), vec![name], set, given);
+        request.base = base;
+        let done: ChangeResponse = admin.post("/v1/set", &request).await?;
         finish(admin, &done, given).await?;
         if done.changed && fields.keys().any(|path| path.starts_with("price.")) {
             let price = cell(&fetch(admin, kind, &options.name).await?, "price");
@@ -126,7 +128,7 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
     others.insert(0, own);
     let verb = if options.is_new { "create" } else { "edit" };
     let note = given.note.clone().unwrap_or_else(|| format!("{verb} {} {name}", kind.as_str()));
-    let mut done = commit(admin, &others, &note, given.base.map(Epoch), given.dry_run).await?;
+    let mut done = commit(admin, &others, &note, base, given.dry_run).await?;
     if noun.is_mcp() && options.is_new {
         // The last step approves the tools, or tells how to.
         done.text = done.text.split_inclusive('\n').filter(|line| !line.contains("portolan mcp ")).collect();
@@ -142,6 +144,20 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
         mcp::offer_tools(admin, &name, options.values("approve").is_some()).await?;
     }
     Ok(())
+}
+
+/// The name of the object to create or to edit.
+async fn checked_name(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -> Result<String, CliError> {
+    match (options.is_new, noun.kind) {
+        (true, ObjectKind::Tenant) => Ok(names::identifier(&options.name)),
+        (true, ObjectKind::Provider) => {
+            providers::check_known(options)?;
+            providers::check_variables(admin, options).await?;
+            Ok(options.name.clone())
+        }
+        (true, _) => Ok(options.name.clone()),
+        (false, _) => existing_name(admin, noun, &options.name).await,
+    }
 }
 
 /// The object before the options are applied, and the objects that are created with it.

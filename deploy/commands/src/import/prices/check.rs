@@ -32,6 +32,15 @@ pub(super) fn run(options: &PricedModelArgs) -> CliResult {
     let (_files, models) = configured::load(options)?;
     let sources = PriceSource::load_all(&options.from)?;
     let now = super::now();
+    // A wildcard stands for those of its entries that a source lists.
+    let expanded = |model: ConfiguredModel| {
+        let entries = model.entries.iter().flatten().filter(|_entry| model.is_wildcard());
+        let is_listed =
+            |one: &ConfiguredModel| sources.iter().any(|source| source.find(&one.query, &now).is_some());
+        let listed: Vec<_> = entries.filter_map(|entry| model.of_entry(entry)).filter(is_listed).collect();
+        if listed.is_empty() { vec![model] } else { listed }
+    };
+    let models: Vec<_> = models.into_iter().flat_map(expanded).collect();
     let findings: Vec<_> = models.iter().flat_map(|model| compare(model, &sources, &now)).collect();
     let drifted = findings.iter().filter(|one| DRIFT.contains(&one.finding.as_str()));
     let drifted = drifted.map(|one| &one.model).collect::<BTreeSet<_>>().len();
@@ -66,7 +75,7 @@ pub(super) fn run(options: &PricedModelArgs) -> CliResult {
         return Ok(());
     }
     Err(CliError::new(ExitReason::CheckFailed, "the configuration differs from the catalogues")
-        .hint("`portolan models prices import --update` adds the listed prices as new versions"))
+        .hint("`portolan models prices update --from SOURCE` replaces the catalogue's prices, and `portolan models prices import --update` adds versions to your own"))
 }
 
 /// Whether `own` charges every rate in `listed`. The gateway does not request a tier or a search that has no price.

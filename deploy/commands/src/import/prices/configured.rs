@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::KeyHash;
-use central::api::CatalogResponse;
+use central::api::{CatalogResponse, CatalogueEntriesResponse};
+use central_core::model_facts::{self, KnownModel};
 use central_core::yaml::{self, ReadOptions, ResolvedSecrets, SourceFile};
 use serde_json::{Value, json};
 use wire::catalog::{Catalog, CatalogObject};
@@ -26,9 +27,35 @@ pub(super) struct ConfiguredModel {
     pub(super) query: ModelQuery,
     /// The `default_prices` of its provider.
     defaults: Option<Value>,
+    /// The catalogue's entries that price it; `None` if its price is typed.
+    pub(super) entries: Option<Vec<KnownModel>>,
 }
 
 impl ConfiguredModel {
+    pub(super) fn is_wildcard(&self) -> bool {
+        self.query.model.contains('*')
+    }
+
+    /// One of its entries as a model; `None` unless that is billed by text tokens, as all catalogues list them.
+    pub(super) fn of_entry(&self, entry: &KnownModel) -> Option<Self> {
+        let (name, upstream) = match self.query.model.split_once('*') {
+            Some((before, after)) => {
+                (self.name.replace('*', entry.name.strip_prefix(before)?.strip_suffix(after)?), &entry.name)
+            }
+            None => (self.name.clone(), &self.query.model),
+        };
+        let is_text =
+            entry.operations.iter().any(|one| one == "embeddings" || TEXT_OPERATIONS.contains(&one.as_str()));
+        let KnownModel { price, operations, context, output_cap, .. } = entry;
+        is_text.then(|| Self {
+            name,
+            fields: json!({"name": entry.name, "price": price, "operations": operations, "context": context, "output_cap": output_cap}),
+            query: ModelQuery { model: upstream.clone(), ..self.query.clone() },
+            defaults: self.defaults.clone(),
+            entries: None,
+        })
+    }
+
     /// The versions of the price, oldest first.
     pub(super) fn versions(&self) -> &[Value] {
         match self.fields.get("price") {
@@ -37,10 +64,11 @@ impl ConfiguredModel {
         }
     }
 
-    /// The model's own rates at a time.
+    /// The model's own rates at a time, apart from those for certain hours.
     pub(super) fn rates_at(&self, time: &str) -> Option<RateTable> {
-        let started =
-            self.versions().iter().rfind(|version| text(version, "from").is_none_or(|from| from <= time));
+        let started = self.versions().iter().rfind(|version| {
+            version.get("hours").is_none() && text(version, "from").is_none_or(|from| from <= time)
+        });
         started.map(RateTable::from_config)
     }
 
@@ -59,17 +87,35 @@ impl ConfiguredModel {
 /// Reads the files that `-f` names, if any, and the chosen models.
 pub(super) fn load(options: &PricedModelArgs) -> Result<(Vec<SourceFile>, Vec<ConfiguredModel>), CliError> {
     let files = commands::catalog::read_sources(&options.files)?;
-    let mut catalog = Value::Null;
+    let mut models = Vec::new();
     if files.is_empty() {
-        let slot = &mut catalog;
+        let slot = &mut models;
         commands::with_admin(&options.report.reach, |admin| async move {
-            *slot = admin.get::<CatalogResponse>("/v1/catalog").await?.catalog;
+            *slot = select(&admin.get::<CatalogResponse>("/v1/catalog").await?.catalog, &options.models)?;
+            if slot.iter().any(ConfiguredModel::is_wildcard)
+                && let Err(failure) = read_entries(&admin, slot).await
+            {
+                crate::out::stderr_line(format_args!(
+                    "warning: wildcards are taken to have this release's prices: {}",
+                    failure.message()
+                ));
+            }
             Ok(())
         })?;
     } else {
-        catalog = export(&files)?;
+        models = select(&export(&files)?, &options.models)?;
     }
-    Ok((files, select(&catalog, &options.models)?))
+    Ok((files, models))
+}
+
+/// Gives the models the entries that the mesh has stored.
+pub(super) async fn read_entries(
+    admin: &crate::client::AdminClient,
+    models: &mut [ConfiguredModel],
+) -> Result<(), CliError> {
+    let mut stored: CatalogueEntriesResponse = admin.get("/v1/catalogue-entries").await?;
+    models.iter_mut().for_each(|model| model.entries = stored.models.remove(&model.name));
+    Ok(())
 }
 
 /// The providers and models of files, with presets and defaults expanded. No secret is read.
@@ -99,13 +145,24 @@ pub(super) fn select(catalog: &Value, chosen: &[String]) -> Result<Vec<Configure
         let service = provider.pointer("/traits/service").and_then(Value::as_str);
         // Most servers with OpenAI's dialect are not OpenAI.
         let dialect = text(provider, "dialect").filter(|dialect| *dialect != "openai");
-        let names: Vec<_> = [Some(provider_name), service, dialect].into_iter().flatten().collect();
+        let names: Vec<_> = [text(provider, "catalogue"), Some(provider_name), service, dialect]
+            .into_iter()
+            .flatten()
+            .collect();
         let url = text(provider, "base_url");
         let model = text(fields, "upstream_model");
+        let mut query = ModelQuery::new(url.unwrap_or_default(), &names, model.unwrap_or(name));
+        if let Some((service, id)) = text(fields, "catalogue").and_then(|entry| entry.split_once('/')) {
+            query = query.with_names(&[service], id);
+        }
+        let built_in = text(provider, "catalogue").and_then(model_facts::service);
         ConfiguredModel {
+            entries: built_in
+                .filter(|_service| name.ends_with('*') && fields.get("price").is_none())
+                .map(model_facts::Service::models),
             name: name.to_owned(),
             fields: fields.clone(),
-            query: ModelQuery::new(url.unwrap_or_default(), &names, model.unwrap_or(name)),
+            query,
             defaults: provider.get("default_prices").cloned(),
         }
     };

@@ -23,6 +23,11 @@ pub(super) fn is_format(root: &Value) -> bool {
         .any(|provider| items(provider.get("models")).iter().any(|one| one.get("prices").is_some()))
 }
 
+pub(super) fn names<'a>(root: &'a Value, provider: &str) -> Vec<&'a str> {
+    let own = providers(root).iter().filter(|one| text(one, "id") == Some(provider));
+    own.flat_map(|one| items(one.get("models"))).filter_map(|entry| text(entry, "id")).collect()
+}
+
 /// `today` is a date such as `2026-01-31`.
 pub(super) fn find(root: &Value, provider: &str, model: &str, today: &str) -> Option<Listing> {
     let named = |id: &str| providers(root).iter().find(|one| text(one, "id") == Some(id));
@@ -125,15 +130,16 @@ fn meaning(name: &str) -> Meaning {
         "input_audio_mtok" => Rate("audio_input", 0),
         "output_audio_mtok" => Rate("audio_output", 0),
         "output_reasoning_mtok" => Rate("reasoning", 0),
-        "output_image_mtok" => Rate("image_output", 0),
+        "output_image_mtok" | "output_video_mtok" => Rate("image_output", 0),
         "web_searches_kcount" => Rate("web_search", -3),
         "requests_kcount" => Rate("call", -3),
-        "input_text_mtok" | "input_image_mtok" | "input_video_mtok" => Floor("input", 0),
-        "output_text_mtok" | "output_video_mtok" => Floor("output", 0),
-        "cache_text_read_mtok"
-        | "cache_audio_read_mtok"
-        | "cache_image_read_mtok"
-        | "cache_video_read_mtok" => Floor("cached_input", 0),
+        "input_image_mtok" => Rate("image_input", 0),
+        "input_video_mtok" => Rate("video_input", 0),
+        "cache_audio_read_mtok" => Rate("cached_audio", 0),
+        "cache_image_read_mtok" => Rate("cached_image", 0),
+        "input_text_mtok" => Floor("input", 0),
+        "output_text_mtok" => Floor("output", 0),
+        "cache_text_read_mtok" | "cache_video_read_mtok" => Floor("cached_input", 0),
         "storage_searches_kcount" | "social_searches_kcount" | "code_executions_kcount" => Ignored,
         _other => Unknown,
     }

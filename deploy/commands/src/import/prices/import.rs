@@ -40,7 +40,13 @@ pub(super) fn run(options: &PricesImportArgs) -> CliResult {
     if options.write && options.chosen.files.iter().any(|path| path == Path::new("-")) {
         return Err(CliError::new(ExitReason::Usage, "--write cannot change standard input; leave it out"));
     }
-    let (files, models) = configured::load(&options.chosen)?;
+    let (files, mut models) = configured::load(&options.chosen)?;
+    for wildcard in models.extract_if(.., |model| model.is_wildcard()) {
+        out::stderr_line(format_args!(
+            "{}: `portolan models prices update --from SOURCE` gives a wildcard new prices",
+            wildcard.name
+        ));
+    }
     let sources = PriceSource::load_all(&options.chosen.from)?;
     let now = super::now();
     let consent = PriceConsent { zero: options.allow_zero, partial: options.allow_partial };
@@ -211,7 +217,11 @@ fn versions(model: &ConfiguredModel, accepted: &[(&str, AcceptedPrice)]) -> Opti
             .0
             .extend(own.filter(|(key, rate)| !is_listed(*key) && price.complete.listed(*key) < Some(*rate)));
         let start = (!versions.is_empty()).then(|| ("from".to_owned(), json!(from)));
-        versions.push(Value::Object(start.into_iter().chain(rates.to_config()).collect()));
+        versions.push(Value::Object(start.clone().into_iter().chain(rates.to_config()).collect()));
+        if let Some((hours, rates)) = &price.off_peak {
+            let hours = ("hours".to_owned(), json!(hours));
+            versions.push(Value::Object(start.into_iter().chain([hours]).chain(rates.to_config()).collect()));
+        }
     }
     versions.sort_by(|one, other| text(one, "from").cmp(&text(other, "from")));
     match versions.as_slice() {

@@ -48,6 +48,8 @@ pub(crate) struct ListedPrice {
     floors: Vec<(RateKey, u64, String)>,
     /// A surcharge on all token rates, in billionths.
     pub(super) factor: Option<u64>,
+    /// The hours of a discount, and its rates.
+    pub(super) off_peak: Option<(Vec<String>, Box<Self>)>,
     /// The charges that `price` cannot express.
     unexpressed: BTreeSet<String>,
     invalid: BTreeSet<String>,
@@ -60,6 +62,8 @@ pub(crate) struct AcceptedPrice {
     pub(super) listed: RateTable,
     /// The same with estimates for the gaps in tiers.
     pub(crate) complete: RateTable,
+    /// The hours of a discount, and the rates then.
+    pub(super) off_peak: Option<(Vec<String>, RateTable)>,
     pub(crate) notes: BTreeSet<String>,
 }
 
@@ -88,6 +92,15 @@ impl ListedPrice {
     /// Records a field whose value cannot be read.
     pub(super) fn reject(&mut self, name: &str) {
         self.invalid.insert(name.to_owned());
+    }
+
+    /// A field whose value cannot be read.
+    pub(super) fn invalid_field(&self) -> Option<&String> {
+        self.invalid.first()
+    }
+
+    pub(super) fn base_rate(&self, field: &'static str) -> Option<u64> {
+        self.rates.listed(RateKey::base(field))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -134,7 +147,17 @@ impl ListedPrice {
         if listed != complete {
             notes.insert("rates that a tier does not list are estimated from the standard rates".to_owned());
         }
-        Ok(AcceptedPrice { listed, complete, notes })
+        let off_peak = self.off_peak.as_ref().and_then(|(hours, discount)| {
+            let mut rates = complete.clone();
+            // Reasoning that costs as much as other output gets the same discount.
+            rates.0.retain(|key, rate| {
+                key.field != "reasoning"
+                    || complete.listed(RateKey { field: "output", ..*key }) != Some(*rate)
+            });
+            rates.0.extend(discount.accept(generates_text, consent).ok()?.listed.0);
+            Some((hours.clone(), rates))
+        });
+        Ok(AcceptedPrice { listed, complete, off_peak, notes })
     }
 
     fn adjusted(&self, mut table: RateTable, notes: &mut BTreeSet<String>) -> RateTable {

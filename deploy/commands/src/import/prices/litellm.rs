@@ -14,6 +14,16 @@ pub(super) fn is_format(root: &Value) -> bool {
     entries(Some(root)).any(|(_id, entry)| entry.get("litellm_provider").is_some())
 }
 
+/// The provider's models for chat and embeddings.
+pub(super) fn names<'a>(root: &'a Value, provider: &str) -> Vec<&'a str> {
+    let is_own = |entry: &Value| {
+        text(entry, "litellm_provider").is_some_and(|own| own.starts_with(provider))
+            && matches!(text(entry, "mode"), Some("chat" | "responses" | "embedding"))
+    };
+    let ids = entries(Some(root)).filter(|(_id, entry)| is_own(entry)).map(|(id, _entry)| id);
+    ids.map(|id| id.strip_prefix(provider).and_then(|rest| rest.strip_prefix('/')).unwrap_or(id)).collect()
+}
+
 /// `surcharge` names the multiplier that applies at the endpoint.
 pub(super) fn find(root: &Value, provider: &str, model: &str, surcharge: Option<&str>) -> Option<Listing> {
     // An entry without a prefix names its provider, often with a suffix, as in `vertex_ai-language-models`.
@@ -22,7 +32,11 @@ pub(super) fn find(root: &Value, provider: &str, model: &str, surcharge: Option<
     let id = format!("{provider}/{model}");
     let entry = root.get(&id).or_else(|| root.get(model).filter(is_own))?;
     let limit = |name| entry.get(name).and_then(whole);
-    let mut price = price(&[entry]);
+    // Gemini's entries restate token rates per second, character and image.
+    let is_charge =
+        |name: &str| !model.contains("gemini") || name.contains("token") || name.contains("search");
+    let charges = entries(Some(entry)).filter(|(name, _value)| is_charge(name));
+    let mut price = price(&[&charges.map(|(name, value)| (name, value.clone())).collect()]);
     price.factor = surcharge.and_then(|name| nano(entry.get(name)?, 0));
     Some(Listing {
         id,
@@ -54,6 +68,7 @@ pub(crate) fn price(objects: &[&Value]) -> ListedPrice {
             }
             "off_peak_pricing" => {
                 entries(Some(value)).for_each(|(name, value)| add(&mut price, name, 0, value));
+                price.off_peak = off_peak_hours(value).map(|hours| (hours, Box::new(self::price(&[value]))));
             }
             "search_context_cost_per_query" => {
                 entries(Some(value)).for_each(|(_size, fee)| add(&mut price, name, 0, fee));
@@ -62,6 +77,25 @@ pub(crate) fn price(objects: &[&Value]) -> ListedPrice {
         }
     }
     price
+}
+
+/// The `hours` of a discount; `None` if they cannot be read, or are in another time zone.
+fn off_peak_hours(discount: &Value) -> Option<Vec<String>> {
+    const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+    let day = |number: &u64| DAYS.get(usize::try_from(number.checked_sub(1)?).ok()?);
+    let mut all = Vec::new();
+    for window in items(discount.get("windows")).iter().chain([discount]) {
+        let Some(times) = window.get("hours_utc") else { continue };
+        let days: Vec<_> = items(window.get("weekdays")).iter().map(whole).collect::<Option<_>>()?;
+        let days = if days.is_empty() { (1..=7).collect() } else { days };
+        for run in days.chunk_by(|one, next| one.saturating_add(1) == *next) {
+            for time in times.as_array().map_or_else(|| std::slice::from_ref(times), Vec::as_slice) {
+                let hours = format!("{}-{} {}", day(run.first()?)?, day(run.last()?)?, time.as_str()?);
+                all.push(hours.parse::<base::PriceHours>().ok()?.to_string());
+            }
+        }
+    }
+    (!all.is_empty() && text(discount, "weekday_timezone").is_none_or(|zone| zone == "UTC")).then_some(all)
 }
 
 fn add(price: &mut ListedPrice, name: &str, above: u64, value: &Value) {
@@ -90,15 +124,15 @@ fn meaning(kind: &str) -> Meaning {
         "input_cost_per_audio_token" => Rate("audio_input", 6),
         "output_cost_per_audio_token" => Rate("audio_output", 6),
         "output_cost_per_reasoning_token" => Rate("reasoning", 6),
-        "output_cost_per_image_token" => Rate("image_output", 6),
+        "output_cost_per_image_token" | "output_cost_per_video_token" => Rate("image_output", 6),
         "input_cost_per_image" => Rate("image", 0),
         "input_cost_per_request" => Rate("call", 0),
         "search_context_cost_per_query" => Rate("web_search", 0),
-        "input_cost_per_image_token" | "input_cost_per_video_token" => Floor("input", 6),
-        "output_cost_per_video_token" => Floor("output", 6),
-        "cache_read_input_audio_token_cost"
-        | "cache_read_input_image_token_cost"
-        | "explicit_cache_read_input_token_cost" => Floor("cached_input", 6),
+        "input_cost_per_image_token" => Rate("image_input", 6),
+        "input_cost_per_video_token" => Rate("video_input", 6),
+        "cache_read_input_audio_token_cost" => Rate("cached_audio", 6),
+        "cache_read_input_image_token_cost" => Rate("cached_image", 6),
+        "explicit_cache_read_input_token_cost" => Floor("cached_input", 6),
         "cache_creation_input_audio_token_cost" => Floor("cache_write", 6),
         // Databricks' units restate the rates in dollars.
         "input_dbu_cost_per_token"

@@ -11,6 +11,13 @@ pub(super) fn is_format(root: &Value) -> bool {
     entries(Some(root)).any(|(_id, provider)| provider.get("models").is_some_and(Value::is_object))
 }
 
+pub(super) fn names<'a>(root: &'a Value, provider: &str) -> Vec<&'a str> {
+    let writes_text =
+        |entry: &Value| items(entry.pointer("/modalities/output")).iter().all(|kind| kind == "text");
+    let models = entries(root.get(provider).and_then(|own| own.get("models")));
+    models.filter(|(_name, entry)| writes_text(entry)).map(|(name, _entry)| name).collect()
+}
+
 pub(super) fn find(root: &Value, provider: &str, model: &str) -> Option<Listing> {
     let entry = root.get(provider)?.get("models")?.get(model)?;
     let mut price = ListedPrice::default();

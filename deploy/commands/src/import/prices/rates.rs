@@ -10,12 +10,16 @@ use settings::decimal;
 use crate::exact_json::{entries, items, nano, whole};
 
 /// The token rates of `price`, each with the rate that applies in its absence.
-const TOKEN_FIELDS: [(&str, &str); 9] = [
+const TOKEN_FIELDS: [(&str, &str); 13] = [
     ("input", "input"),
     ("cached_input", "input"),
     ("cache_write", "input"),
     ("cache_write_1h", "input"),
     ("audio_input", "input"),
+    ("image_input", "input"),
+    ("video_input", "input"),
+    ("cached_audio", "input"),
+    ("cached_image", "input"),
     ("output", "output"),
     ("reasoning", "output"),
     ("audio_output", "output"),
@@ -75,6 +79,11 @@ impl RateTable {
                 table.0.extend(rates.map(|(field, rate)| (RateKey { service, above, field }, rate)));
             }
         }
+        // Catalogues list the fee of a grounded response as that of a search.
+        if let Some(fee) = version.pointer("/tools/grounded_prompt").and_then(|fee| nano(fee, 0)) {
+            table.0.retain(|key, _rate| key.field != "web_search");
+            table.0.insert(RateKey::base("web_search"), fee);
+        }
         table
     }
 
@@ -113,6 +122,7 @@ impl RateTable {
     pub(super) fn charged(&self, key: RateKey) -> Option<u64> {
         let fallback = || match (key.direction(), key.field) {
             (Some(field), "cache_write_1h") => Some(self.listed(RateKey { field, ..key })?.saturating_mul(2)),
+            (_, "cached_audio" | "cached_image") => self.charged(RateKey { field: "cached_input", ..key }),
             (Some(field), _other) => self.listed(RateKey { field, ..key }),
             (None, "web_search") => None,
             (None, _fee) => Some(0),

@@ -113,6 +113,21 @@ impl PriceSource {
         Some(listing)
     }
 
+    /// The names of the text models at the query's service.
+    pub(super) fn names(&self, query: &ModelQuery) -> Vec<&str> {
+        let services = query.services.iter().filter_map(|names| names.get(self.format as usize));
+        let of_service = |name: &String| match self.format {
+            Format::ModelsDev => models_dev::names(&self.root, name),
+            Format::GenaiPrices => genai::names(&self.root, name),
+            Format::Litellm => litellm::names(&self.root, name),
+        };
+        services.filter(|name| !name.is_empty()).flat_map(of_service).collect()
+    }
+
+    pub(super) fn lists_surcharges(&self) -> bool {
+        self.format == Format::Litellm
+    }
+
     pub(crate) fn to_json(&self) -> Value {
         json!({"format": self.format_name(), "location": self.location, "sha256": self.digest})
     }

@@ -101,11 +101,14 @@ fn the_rate_of_long_cache_writes_is_imported() {
 }
 
 #[test]
-fn dearer_tokens_and_regional_surcharges_raise_the_rates() {
-    assert_eq!(imported(LITELLM, "name: seeing, provider: a")["price"], json!({"input": "3", "output": "2"}));
+fn images_have_their_own_rate_and_regional_surcharges_raise_all() {
+    assert_eq!(
+        imported(LITELLM, "name: seeing, provider: a")["price"],
+        json!({"input": "1", "image_input": "3", "output": "2"})
+    );
     assert_eq!(
         imported(LITELLM, "name: seeing, provider: eu")["price"],
-        json!({"input": "3.3", "output": "2.2"})
+        json!({"input": "1.1", "image_input": "3.3", "output": "2.2"})
     );
 }
 

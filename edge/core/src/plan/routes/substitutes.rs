@@ -165,7 +165,7 @@ impl Substitution<'_> {
             return;
         }
         for member in std::mem::take(&mut target.candidates) {
-            let replacements = self.visit(member.model.name.as_str());
+            let replacements = member.bindings.names.iter().find_map(|name| self.visit(name.as_str()));
             target.candidates.extend(replacements.map_or_else(|| vec![member], models));
         }
     }
@@ -182,7 +182,8 @@ impl RouteTable {
         rules: &BTreeMap<ModelName, Substitutes>,
     ) -> Option<ResolvedRoute> {
         let targets = route.targets.iter().map(|target| &target.name);
-        let mut names = targets.chain(route.candidates().map(|one| &one.model.name)).chain([&route.name]);
+        let mut names =
+            targets.chain(route.candidates().flat_map(|one| &one.bindings.names)).chain([&route.name]);
         if !rules.contains_key(requested) && !names.any(|name| rules.contains_key(name)) {
             return None;
         }

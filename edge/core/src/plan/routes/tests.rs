@@ -1,5 +1,7 @@
 //! Wildcards, priorities, strategies and substitutes in compiled routes.
 
+mod identity;
+
 use std::collections::BTreeSet;
 
 use base::KeyHash;
@@ -64,7 +66,8 @@ fn exact_and_dated_names_win_and_then_the_longest_prefix() {
         ("p/exact-2025-01-01", "p/exact=p/exact"),
         ("p/new-2025-01-01", "p/*=new-2025-01-01"),
         ("p/claude-x", "p/claude-*=claude-x"),
-        ("p/dear", "a=dear"),
+        ("p/dear", "p/*=dear"),
+        ("p/b", "b=b"),
         ("any/m:1", "p/*=m:1 q/*=org/m:1 c=c"),
     ] {
         assert_eq!(called(name), Ok(wanted.to_owned()), "{name}");
@@ -145,8 +148,8 @@ fn a_model_inserted_before_a_substitute_waits_with_it() {
 #[test]
 fn a_model_is_inserted_before_one_that_a_wildcard_resolves_to() {
     let (_catalog, table) = compile();
-    let [a, b] = ["a", "b"].map(|name| table.model(name).unwrap());
-    let route = table.filled("p/dear", table.find("p/dear").unwrap()).unwrap();
+    let [a, b] = ["c", "b"].map(|name| table.model(name).unwrap());
+    let route = table.filled("p/c", table.find("p/c").unwrap()).unwrap();
     assert!(route.target_of(a).is_some());
-    assert!(names(&route.with_model_before(b, &a.model.name).unwrap()).starts_with("b a"));
+    assert!(names(&route.with_model_before(b, &a.model.name).unwrap()).starts_with("b c"));
 }

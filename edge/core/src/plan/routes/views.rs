@@ -69,6 +69,12 @@ impl RouteTable {
         self.by_name.get(name).filter(|_route| self.routes.contains(name))
     }
 
+    /// Whether the configured route of this name is offered.
+    #[must_use]
+    pub fn has_route(&self, name: &ModelName) -> bool {
+        self.routes.contains(name) || self.public.as_ref().is_some_and(|public| public.routes.contains(name))
+    }
+
     /// Whether the tenant's `models` lead to the model without rules and substitutes.
     #[must_use]
     pub fn is_within_list(&self, candidate: &ModelCandidate) -> bool {
@@ -80,7 +86,10 @@ impl RouteTable {
     }
 
     pub(super) fn is_listed(&self, name: &str) -> bool {
-        self.listed.is_empty() || self.listed.iter().any(|listed| listed.covers(name))
+        let has = |name: &str| self.listed.iter().any(|listed| listed.covers(name));
+        self.listed.is_empty()
+            || has(name)
+            || self.other_spellings(name).iter().any(|other| has(other.as_str()))
     }
 
     pub(super) fn exact(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {

@@ -1,19 +1,19 @@
 //! Resolves names by patterns such as `openai/*`.
 //!
 //! A wildcard model is instantiated on demand and keeps its name and index, so no table grows with the names that
-//! callers send. A name that a configured model already has at the same provider goes to that model instead, with its
-//! price, status, limits and budgets. No pattern leads to the upstream name of a model that the table lacks.
+//! callers send. A model that is configured under its own name at the same provider serves instead. No pattern leads to an
+//! upstream model that the table lacks under another name.
 
 use std::borrow::Cow;
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{ModelName, Name, RegionName, wildcard};
+use base::{LookupMap, ModelName, RegionName, wildcard};
+use wire::catalog::names::ModelNames;
 use wire::catalog::{Catalog, Model, Provider};
 
 use super::private::{has_more_callers, withhold_model_fields};
-use super::{ModelCandidate, ModelUse, ResolvedRoute, RouteTable};
+use super::{ModelCandidate, ModelUse, ResolvedRoute, ResolvedTarget, RouteTable};
 
 /// A pattern matches the requested name, but the name cannot be sent upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,14 +23,11 @@ pub struct InvalidName;
 /// The patterns of one configuration.
 #[derive(Debug, Default)]
 pub(super) struct Wildcards {
-    /// Longest first.
-    patterns: Vec<ModelName>,
-    /// The patterns that have each short name, in order of preference, each with the part that its `*` stands for.
-    short_names: BTreeMap<String, Vec<(ModelName, String)>>,
+    pub(super) names: ModelNames,
+    /// The pattern of each known name, for a table that has all patterns.
+    known: LookupMap<ModelName, ModelName>,
     /// Wildcard models by index.
     templates: BTreeMap<usize, Template>,
-    /// The other models of the wildcard models' providers, by upstream name, in order of preference.
-    configured: BTreeMap<Name, BTreeMap<String, Vec<Arc<ModelCandidate>>>>,
 }
 
 /// A wildcard model as configured. Its traits depend on the name that fills it.
@@ -58,7 +55,12 @@ impl Template {
             None => {
                 let tagged = upstream.rsplit_once(':');
                 let adapter = upstream.split_once(':');
-                let names = [Some(upstream), tagged.map(|parts| parts.0), adapter.map(|parts| parts.1)];
+                let names = [
+                    Some(upstream),
+                    wildcard::unversioned(upstream),
+                    tagged.map(|parts| parts.0),
+                    adapter.map(|parts| parts.1),
+                ];
                 names.into_iter().flatten().any(|name| theirs.eq_ignore_ascii_case(name))
             }
         }
@@ -66,36 +68,30 @@ impl Template {
 }
 
 impl Wildcards {
-    pub(super) fn compile(table: &RouteTable, catalog: &Catalog, home: &RegionName) -> Self {
-        let mut patterns: Vec<_> = table.by_name.keys().filter(|name| name.is_pattern()).cloned().collect();
-        patterns.sort_by_key(|pattern| Reverse(pattern.as_str().len()));
-        let mut wildcards = Self { patterns, short_names: short_names(catalog), ..Self::default() };
+    pub(super) fn compile(
+        table: &RouteTable,
+        catalog: &Catalog,
+        names: ModelNames,
+        home: &RegionName,
+    ) -> Self {
+        let with_pattern =
+            |name: ModelName| Some((name.clone(), names.pattern_for(name.as_str(), |_any| true)?.clone()));
+        let known = names.known_names().filter_map(with_pattern).collect();
+        let mut templates = BTreeMap::new();
         for (index, model) in catalog.models.values().enumerate().filter(|(_, model)| model.name.is_pattern())
         {
             let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name)).cloned();
-            wildcards.configured.extend(model.provider.clone().map(|name| (name, BTreeMap::new())));
             let is_private = |other: &&Arc<ModelCandidate>| {
                 !catalog.offers_model(&other.model, None) && other.model.shares_upstream(model)
             };
             let private: Vec<_> = table.models.values().filter(is_private).cloned().collect();
             let exposes_private = private.iter().any(|other| has_more_callers(catalog, model, &other.model));
-            let template =
-                Template { model: model.clone(), provider, home: home.clone(), private, exposes_private };
-            wildcards.templates.insert(index, template);
+            templates.insert(
+                index,
+                Template { model: model.clone(), provider, home: home.clone(), private, exposes_private },
+            );
         }
-        // Among models of one upstream name: a live one, and then the one that has this name.
-        let rank = |one: &ModelCandidate| {
-            (one.not_live.is_none(), one.model.upstream_name() == one.model.name.as_str())
-        };
-        for candidate in table.models.values().filter(|candidate| !candidate.model.name.is_pattern()) {
-            let provider = candidate.model.provider.as_ref();
-            let Some(of_provider) = provider.and_then(|name| wildcards.configured.get_mut(name)) else {
-                continue;
-            };
-            let same = of_provider.entry(candidate.model.upstream_name().to_owned()).or_default();
-            same.insert(same.partition_point(|other| rank(other) >= rank(candidate)), Arc::clone(candidate));
-        }
-        wildcards
+        Self { names, known, templates }
     }
 
     /// The wildcard model `pattern` with `part` in place of its `*`; `None` if that is no valid name in `table`.
@@ -108,58 +104,99 @@ impl Wildcards {
         let template = self.templates.get(&pattern.index)?;
         let Template { model, provider, home, private, exposes_private } = template;
         let upstream = wildcard::fill(model.upstream_name(), part)?;
-        let matched: ModelName = [model.name.wildcard_prefix()?, part].concat().parse().ok()?;
-        let is_offered = |other: &ModelCandidate| table.model(other.model.name.as_str()).is_some();
-        let configured = model.provider.as_ref().and_then(|name| self.configured.get(name)?.get(&upstream));
-        let configured = configured.into_iter().flatten().find(|other| is_offered(other));
+        let matched = model.full_name(&upstream)?;
+        let offered = |other: &Model| table.model(other.name.as_str());
+        let configured = self
+            .names
+            .refinements(model, &upstream)
+            .filter_map(offered)
+            .min_by_key(|other| other.not_live.is_some());
         if let Some(configured) = configured.filter(|_| pattern.not_live.is_none()) {
             return Some(Arc::clone(configured));
         }
-        if private.iter().any(|other| template.yields_to(&other.model, &upstream) && !is_offered(other)) {
+        let model = self.names.instance(model, &upstream);
+        let related = self.names.related(&model);
+        let is_withheld = |other: &Arc<ModelCandidate>| {
+            template.yields_to(&other.model, &upstream) && offered(&other.model).is_none()
+        };
+        let is_allowed = related.iter().any(|other| offered(other).is_some());
+        let has_own_name = is_allowed && related.iter().all(|other| other.upstream_name() == upstream);
+        if !has_own_name && (private.iter().any(is_withheld) || !(is_allowed || related.is_empty())) {
             return None;
         }
-        let model = model.instance(upstream);
         let usage = ModelUse { is_scored: pattern.is_scored, is_measured: pattern.is_measured };
-        let mut filled = ModelCandidate::new(pattern.index, model, provider.as_ref(), home, usage);
+        let mut filled =
+            ModelCandidate::new(pattern.index, model, provider.as_ref(), home, usage, &self.names);
         if *exposes_private {
             withhold_model_fields(&mut filled);
         }
-        for other in &mut filled.other_apis {
-            Arc::make_mut(other).matched = Some(matched.clone());
-        }
-        Some(Arc::new(ModelCandidate { matched: Some(matched), ..filled }))
+        Some(changed(filled, |one| one.matched = Some(matched.clone())))
     }
 }
 
-fn short_names(catalog: &Catalog) -> BTreeMap<String, Vec<(ModelName, String)>> {
-    let mut models: Vec<_> =
-        catalog.models.values().filter(|model| model.policy.registry.catalogue.short_names).collect();
-    models.sort_by_key(|model| model.stored_facts().map(|stored| stored.rank));
-    let mut names: BTreeMap<String, Vec<_>> = BTreeMap::new();
-    for model in models {
-        for (name, _facts) in model.known_models() {
-            let part = model.matched_part(name).map(|part| (model.name.clone(), part.to_owned()));
-            names.entry(name.clone()).or_default().extend(part);
-        }
-    }
-    names
+/// The candidate with a change in each of its APIs.
+fn changed(mut candidate: ModelCandidate, change: impl Fn(&mut ModelCandidate)) -> Arc<ModelCandidate> {
+    change(&mut candidate);
+    candidate.other_apis.iter_mut().for_each(|other| change(Arc::make_mut(other)));
+    Arc::new(candidate)
 }
 
 impl RouteTable {
-    /// The longest pattern that matches `name`, or else the wildcard that has it as a short name.
-    pub(super) fn longest_match(&self, name: &str) -> Option<&ModelName> {
-        let mut patterns = self.wildcards.patterns.iter();
-        patterns
-            .find(|pattern| pattern.covers(name) && self.exact(pattern.as_str()).is_some())
-            .or_else(|| self.short_name(name).map(|(pattern, _part)| pattern))
+    /// Adds the models of wildcards that other objects send calls to. Each has the name that those give it.
+    pub(super) fn add_wildcard_targets(&mut self, catalog: &Catalog, uses: &BTreeMap<&ModelName, ModelUse>) {
+        for (name, index) in catalog.wildcard_targets().into_iter().zip(catalog.models.len()..) {
+            let Some(found) = self.wildcard_target(name) else { continue };
+            let usage = uses.get(name).copied().unwrap_or_default();
+            let candidate = changed(ModelCandidate::clone(&found), |one| {
+                one.index = index;
+                one.model.name = name.clone();
+                one.model.upstream_model = Some(found.model.upstream_name().to_owned());
+                one.matched = Some(found.served_name().clone());
+                one.origin = Some(found.model.name.clone());
+                one.is_scored = usage.is_scored;
+                one.is_measured = usage.is_measured;
+            });
+            self.targets.insert(name.clone(), ResolvedTarget::of_model(Arc::clone(&candidate)));
+            self.models.insert(name.clone(), candidate);
+        }
     }
 
-    fn short_name(&self, name: &str) -> Option<&(ModelName, String)> {
+    fn wildcard_target(&self, name: &ModelName) -> Option<Arc<ModelCandidate>> {
+        let (of, upstream) = self.wildcards.names.locate_reference(name.as_str())?;
+        self.wildcards.instantiate(self, self.models.get(&of.name)?, of.matched_part(&upstream)?)
+    }
+
+    /// The pattern of this table that serves `name`.
+    pub(super) fn matching_pattern(&self, name: &str) -> Option<&ModelName> {
+        let is_visible = |pattern: &ModelName| self.exact(pattern.as_str()).is_some();
+        let known = self.wildcards.known.get(name).filter(|pattern| is_visible(pattern));
+        known.or_else(|| self.wildcards.names.pattern_for(name, is_visible))
+    }
+
+    /// Whether a wildcard of this table keeps `dated`, although `undated` is configured.
+    pub(super) fn is_pinned(&self, dated: &str, undated: &str) -> bool {
+        self.wildcards.names.is_pinned(dated, undated) && self.is_served_as_for_all(dated)
+    }
+
+    /// The other names whose entry in a list of allowed models also allows `name`.
+    #[must_use]
+    pub fn other_spellings(&self, name: &str) -> Vec<ModelName> {
+        let names = &self.wildcards.names;
+        let is_model = |name: &str| {
+            (self.exact(name).is_none() || names.configured(name).is_some())
+                && self.is_served_as_for_all(name)
+        };
+        let mut others = if is_model(name) { names.other_spellings(name) } else { Vec::new() };
+        others.retain(|other| is_model(other.as_str()));
+        others
+    }
+
+    /// Whether the table has the wildcard model of `name`, and no other pattern comes before it.
+    fn is_served_as_for_all(&self, name: &str) -> bool {
         self.wildcards
-            .short_names
-            .get(name)?
-            .iter()
-            .find(|(pattern, _part)| self.exact(pattern.as_str()).is_some())
+            .names
+            .locate(name)
+            .is_some_and(|(of, _upstream)| self.matching_pattern(name) == Some(&of.name))
     }
 
     /// The current models that wildcards know and that are not configured by name: each one's full name, with its short
@@ -167,7 +204,7 @@ impl RouteTable {
     #[must_use]
     pub fn known_names(&self) -> BTreeMap<String, Option<&str>> {
         let mut names: BTreeMap<String, Option<&str>> = BTreeMap::new();
-        for pattern in &self.wildcards.patterns {
+        for pattern in self.wildcards.names.patterns() {
             let models = self.exact(pattern.as_str()).into_iter().flat_map(|route| route.candidates());
             for model in models.map(|candidate| &candidate.model) {
                 for (name, _facts) in model.known_models().filter(|(_name, facts)| facts.is_current) {
@@ -188,9 +225,9 @@ impl RouteTable {
     /// The pattern that resolves `name`; `None` if the name is configured itself, or unknown.
     #[must_use]
     pub fn pattern_of(&self, name: &str) -> Option<&ModelName> {
-        self.wildcards.patterns.first()?;
-        let is_exact = || !name.ends_with(wildcard::WILDCARD) && self.exact(name).is_some();
-        self.longest_match(name).filter(|_pattern| !is_exact())
+        self.wildcards.names.patterns().first()?;
+        let is_exact = !name.ends_with(wildcard::WILDCARD) && self.exact(name).is_some();
+        if is_exact { None } else { self.matching_pattern(name) }
     }
 
     /// `route` for one call that requests `name`, with the matched part in its wildcard models.
@@ -204,7 +241,7 @@ impl RouteTable {
     ) -> Result<Cow<'a, Arc<ResolvedRoute>>, InvalidName> {
         let Some(pattern) = self.pattern_of(name) else { return Ok(Cow::Borrowed(route)) };
         let part = pattern.wildcard_prefix().and_then(|prefix| name.strip_prefix(prefix));
-        let part = part.or_else(|| self.short_name(name).map(|(_pattern, part)| part.as_str()));
+        let part = part.or_else(|| self.wildcards.names.configured(pattern.as_str())?.matched_part(name));
         let is_valid = name.parse::<ModelName>().is_ok_and(|name| !name.is_pattern());
         let part = part.filter(|_| is_valid).ok_or(InvalidName)?;
         let mut route = ResolvedRoute::clone(route);

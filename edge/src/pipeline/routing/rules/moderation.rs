@@ -42,8 +42,9 @@ impl ModerationRestriction {
                 return Some(Self { rule: rule.name.clone(), refusal });
             }
         }
-        let models = &caller.snapshot().catalog().models;
-        let is_own = |name: &ModelName| models.get(name).is_none_or(|model| model.provider.is_none());
+        let models = caller.snapshot().all_routes();
+        let is_own =
+            |name: &ModelName| models.model(name.as_str()).is_none_or(|one| one.model.provider.is_none());
         let name = caller.routes().resolve(call.model());
         let route = caller.rules().find(caller.routes().pattern_of(name).map_or(name, ModelName::as_str));
         let is_excepted = |rule: &Name| {

@@ -36,14 +36,14 @@ impl Catalog {
     /// Whether `tenant` may use the group and one of its models.
     #[must_use]
     pub fn offers_group(&self, group: &ModelGroup, tenant: Option<&TenantName>) -> bool {
-        let mut models = group.models.iter().filter_map(|name| self.models.get(name));
-        group.policy.audience.admits(tenant) && models.any(|model| self.offers_model(model, tenant))
+        let mut models = group.models.iter().filter_map(|name| self.find_model(name.as_str()));
+        group.policy.audience.admits(tenant) && models.any(|model| self.offers_model(&model, tenant))
     }
 
     /// Whether `tenant` may use the model or group of this name.
     #[must_use]
     pub fn offers_target(&self, name: &ModelName, tenant: Option<&TenantName>) -> bool {
-        self.models.get(name).is_some_and(|model| self.offers_model(model, tenant))
+        self.find_model(name.as_str()).is_some_and(|model| self.offers_model(&model, tenant))
             || self.groups.get(name).is_some_and(|group| self.offers_group(group, tenant))
     }
 

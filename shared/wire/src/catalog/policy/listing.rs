@@ -1,20 +1,43 @@
 //! The facts that a model has taken from the model catalogue. They are stored with the model, so the catalogue in a node's
 //! own executable never affects a request or the replicated state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
-use base::wildcard::WILDCARD;
-use base::{Price, Tokens};
+use base::wildcard::{self, WILDCARD};
+use base::{ModelName, Price, Since, Tokens};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{AudioBounds, Catalog, Model, Operation};
+use crate::catalog::{AudioBounds, Model, Operation};
 
 /// The key of the facts that hold for every name, as at one's own servers.
 pub const ANY_NAME: &str = "*";
 
 /// The entry of [`StoredFacts::filled`] that stands for the settings which a model has taken from a wildcard.
 pub const INHERITED: &str = "inherited";
+
+/// The starts of names that only hosted services have. Such a name needs no prefix even if it is newer than the catalogue.
+pub const FAMILIES: [&str; 4] = ["gpt-", "claude-", "gemini-", "grok-"];
+
+/// The name's entry in [`FAMILIES`].
+#[must_use]
+pub fn family(name: &str) -> Option<&'static str> {
+    FAMILIES.into_iter().find(|start| name.starts_with(start) && !name.starts_with("gpt-oss"))
+}
+
+/// The catalogue's name for a fine-tune (`ft:BASE:OWNER:…`) or for a reseller's variant (`MAKER/MODEL:nitro`).
+#[must_use]
+pub fn entry_name(name: &str) -> &str {
+    let variant = || name.rsplit_once(':').map(|(model, _tag)| model).filter(|model| model.contains('/'));
+    fine_tune_base(name).or_else(variant).unwrap_or(name)
+}
+
+/// The part `ft:BASE` of a fine-tune's name.
+#[must_use]
+pub fn fine_tune_base(name: &str) -> Option<&str> {
+    name.get(..name.strip_prefix("ft:")?.find(':')? + "ft:".len())
+}
 
 /// Whether a local Ollama forwards this name to its hosted service.
 #[must_use]
@@ -45,6 +68,24 @@ pub struct StoredFacts {
     pub filled: Vec<String>,
     /// A wildcard's entries by upstream name. Another model has one entry, under [`ANY_NAME`].
     pub models: BTreeMap<String, ModelFacts>,
+    /// The names and families that a wildcard served before another object could. They stay with it.
+    #[serde(default)]
+    pub kept: Since<4, BTreeSet<String>>,
+}
+
+impl StoredFacts {
+    /// The entry that prices an upstream model.
+    #[must_use]
+    pub fn entry(&self, upstream: &str) -> Option<&ModelFacts> {
+        let any = (!has_cloud_tag(upstream)).then_some(ANY_NAME);
+        [Some(upstream), fine_tune_base(upstream), any].into_iter().find_map(|name| self.models.get(name?))
+    }
+
+    /// Whether a model's field comes from this copy.
+    #[must_use]
+    pub fn fills(&self, field: &str) -> bool {
+        self.filled.iter().any(|one| one == field)
+    }
 }
 
 /// One entry of the catalogue. Its fields mean the same as a [`Model`]'s.
@@ -60,41 +101,11 @@ pub struct ModelFacts {
     pub is_current: bool,
 }
 
-impl Catalog {
-    /// The wildcard of the same provider that knows `model` by its full or short name. Its budgets pay for the model.
-    #[must_use]
-    pub fn wildcard_of(&self, model: &Model) -> Option<&Model> {
-        let name = model.name.as_str();
-        let upstream = model.upstream_name();
-        let provider = model.provider.as_ref()?;
-        let ranked = self.models.values().filter_map(|pattern| {
-            let prefix = pattern.name.wildcard_prefix()?;
-            let facts = pattern.stored_facts()?;
-            let is_full = name.strip_prefix(prefix) == Some(pattern.matched_part(upstream)?);
-            let is_known = pattern.provider.as_ref() == Some(provider)
-                && upstream != ANY_NAME
-                && facts.models.contains_key(upstream);
-            let answers = is_full || pattern.has_short_name(name);
-            (is_known && (answers || model.inherits_settings())).then_some(((!answers, facts.rank), pattern))
-        });
-        ranked.min_by_key(|(rank, _pattern)| *rank).map(|(_rank, pattern)| pattern)
-    }
-
-    /// The wildcard whose rate limits count the calls of `model`.
-    #[must_use]
-    pub fn limiting_wildcard(&self, model: &Model) -> Option<&Model> {
-        if !model.inherits_settings() {
-            return None;
-        }
-        self.wildcard_of(model).filter(|pattern| pattern.limits == model.limits)
-    }
-}
-
 impl Model {
-    /// Whether a plan has added the model from a wildcard.
+    /// Whether the model's settings are laid over those of its wildcard.
     #[must_use]
     pub fn inherits_settings(&self) -> bool {
-        self.stored_facts().is_some_and(|stored| stored.filled.iter().any(|one| one == INHERITED))
+        self.stored_facts().is_some_and(|stored| stored.fills(INHERITED))
     }
 
     /// The model's copy of catalogue entries.
@@ -106,7 +117,16 @@ impl Model {
     /// Whether the model has a price, or is a wildcard that has one for some names.
     #[must_use]
     pub fn has_prices(&self) -> bool {
-        self.price.is_some() || self.stored_facts().is_some()
+        self.price.is_some() || self.stored_facts().is_some_and(|stored| !stored.models.is_empty())
+    }
+
+    /// Whether the model has a price other than the catalogue's.
+    #[must_use]
+    pub fn has_typed_price(&self) -> bool {
+        let listed = self
+            .stored_facts()
+            .and_then(|stored| stored.entry(self.upstream_name()).or_else(|| stored.models.get(ANY_NAME)));
+        self.price.is_some() && self.price.as_ref() != listed.map(|facts| &facts.price)
     }
 
     /// The part of an upstream name that a wildcard's `*` stands for.
@@ -125,18 +145,80 @@ impl Model {
     /// Whether the model is a wildcard that answers to `name` without its prefix.
     #[must_use]
     pub fn has_short_name(&self, name: &str) -> bool {
-        self.policy.registry.catalogue.short_names
+        self.has_short_names()
             && name != ANY_NAME
             && self.stored_facts().is_some_and(|stored| stored.models.contains_key(name))
+    }
+
+    #[must_use]
+    pub fn has_short_names(&self) -> bool {
+        self.policy.registry.catalogue.short_names
+    }
+
+    /// As [`Self::has_short_name`], also for the fine-tunes, variants and new family members of known models.
+    #[must_use]
+    pub fn takes_short_name(&self, name: &str) -> bool {
+        let has_family = |(stored, start): (&StoredFacts, &str)| {
+            let later = stored.models.range::<str, _>((Bound::Included(start), Bound::Unbounded));
+            later.take(1).any(|(known, _facts)| family(known) == Some(start))
+        };
+        self.has_short_name(name)
+            || self.has_short_name(entry_name(name))
+            || (self.has_short_names()
+                && self.matched_part(name).is_some()
+                && self.stored_facts().zip(family(name)).is_some_and(has_family))
+    }
+
+    /// Whether a wildcard has an entry for a name that it serves.
+    #[must_use]
+    pub fn knows(&self, name: &str) -> bool {
+        self.stored_facts().zip(self.upstream_for(name)).is_some_and(|(stored, upstream)| {
+            stored.models.contains_key(&upstream) || stored.models.contains_key(entry_name(&upstream))
+        })
+    }
+
+    /// Whether the name is in [`StoredFacts::kept`].
+    #[must_use]
+    pub fn has_kept(&self, name: &str) -> bool {
+        self.stored_facts().is_some_and(|stored| stored.kept.contains(name))
+    }
+
+    /// A wildcard's upstream name for a full or short name; `None` if it is not valid.
+    #[must_use]
+    pub fn upstream_for(&self, name: &str) -> Option<String> {
+        let part = name.strip_prefix(self.name.wildcard_prefix()?).or_else(|| self.matched_part(name))?;
+        wildcard::fill(self.upstream_name(), part)
+    }
+
+    /// The name of a wildcard's upstream model with its prefix.
+    #[must_use]
+    pub fn full_name(&self, upstream: &str) -> Option<ModelName> {
+        [self.name.wildcard_prefix()?, self.matched_part(upstream)?].concat().parse().ok()
+    }
+
+    /// That name, and the short one if the wildcard has short names.
+    pub fn spellings(&self, upstream: &str) -> impl Iterator<Item = ModelName> + use<> {
+        self.full_name(upstream)
+            .into_iter()
+            .chain(upstream.parse().ok().filter(|_short| self.has_short_names()))
+    }
+
+    /// Whether `model` defines a model of this wildcard under that model's own name, and not under a second one.
+    #[must_use]
+    pub fn is_refined_by(&self, model: &Self) -> bool {
+        let upstream = model.upstream_name();
+        self.provider.is_some()
+            && self.provider == model.provider
+            && !model.name.is_pattern()
+            && self
+                .full_name(upstream)
+                .is_some_and(|full| model.name == full || model.name.as_str() == upstream)
     }
 
     /// A wildcard as the model of one upstream name. Its own price wins, and its limits and operations narrow the entry's.
     #[must_use]
     pub fn instance(&self, upstream: String) -> Self {
-        let known = self.stored_facts().map(|stored| &stored.models);
-        let facts = known.and_then(|known| {
-            known.get(&upstream).or_else(|| known.get(ANY_NAME).filter(|_free| !has_cloud_tag(&upstream)))
-        });
+        let facts = self.stored_facts().and_then(|stored| stored.entry(&upstream));
         let mut model = Self { upstream_model: Some(upstream), ..self.clone() };
         if let Some(facts) = facts {
             model.price.get_or_insert_with(|| facts.price.clone());
@@ -145,6 +227,9 @@ impl Model {
             model.output_cap = cap.map(|cap| cap.min(model.context.unwrap_or(cap)));
             model.audio = model.audio.or(facts.audio);
             model.operations.retain(|one| facts.operations.is_empty() || facts.operations.contains(one));
+        } else if self.stored_facts().is_some_and(|stored| stored.fills("operations")) {
+            let is_offered = |one: &Operation| *one != Operation::Passthrough && self.dialect.supports(*one);
+            model.operations = Operation::ALL.into_iter().filter(is_offered).collect();
         }
         model
     }

@@ -67,7 +67,11 @@ impl BillingUnit {
                     rates.reasoning,
                     rates.image_output.0,
                 ];
-                kinds.into_iter().flatten().any(|rate| rate.0 > 0)
+                kinds
+                    .into_iter()
+                    .chain(rates.media.0.named().map(|(_name, rate)| rate))
+                    .flatten()
+                    .any(|rate| rate.0 > 0)
             }
             Self::Image => rates.image.0 > 0,
             Self::Second => rates.second.0 > 0,

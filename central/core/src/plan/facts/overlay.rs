@@ -1,0 +1,163 @@
+//! Lays the settings of a provider's model over those of its wildcard, so that defining a model lifts no restriction.
+
+use std::sync::Arc;
+
+use base::{Price, Rates};
+use wire::catalog::names::ModelNames;
+use wire::catalog::policy::listing::{ANY_NAME, INHERITED};
+use wire::catalog::{Catalog, Change, Limits, Model, ObjectId, Owner, Timeouts};
+
+use super::{FactSource, store};
+use crate::yaml::ParsedConfig;
+
+/// The entry of `StoredFacts::filled` that tells a model which the operator has defined from a plan's copy.
+pub(super) const DEFINED: &str = "defined";
+
+/// The entry that marks a typed price whose further rates were scaled from the catalogue's.
+pub(super) const SCALED: &str = "scaled";
+
+/// Gives each of the named fields its new value, unless the operator has changed it.
+macro_rules! follow_fields {
+    ($own:expr, $old:expr, $new:expr; $($field:ident),+) => {
+        $(follow_value(&mut $own.$field, &$old.$field, &$new.$field);)+
+    };
+}
+
+fn follow_value<T: Clone + PartialEq>(own: &mut T, old: &T, new: &T) {
+    if own == old {
+        own.clone_from(new);
+    }
+}
+
+fn follow(model: &mut Model, old: &Model, new: &Model) {
+    follow_fields!(model, old, new; provider, tokenizer, image_tokens, file_tokens, timeouts, schema, serving);
+    follow_fields!(model.limits, old.limits, new.limits; requests_per_s, concurrency, streams, requests_per_min, tokens_per_min, tokens_per_day, scope);
+    if model.dialect == new.dialect {
+        follow_fields!(model, old, new; request, profile);
+    }
+    let policy = Arc::make_mut(&mut model.policy.0);
+    follow_fields!(policy, old.policy, new.policy; continuation, shadow, queue, lifecycle, inference, audience, default_parameters);
+}
+
+/// Completes a model that a file or a command defines. One that was stored before its wildcard, or by an earlier release, stays
+/// as it is.
+pub(super) fn complete(
+    model: &mut Model,
+    old: Option<&Model>,
+    next: &Catalog,
+    names: &ModelNames,
+    parsed: &ParsedConfig,
+) {
+    let is_hosted = model.provider.is_some() && model.replicas.is_empty() && !model.name.is_pattern();
+    if !is_hosted || old.is_some_and(|old| !old.inherits_settings()) {
+        return;
+    }
+    let own = (model.price.clone(), model.context, model.output_cap);
+    let is_by_api = parsed.owners.get(&ObjectId::Model(model.name.clone())) == Some(&Some(Owner::Api));
+    let listed = match names.wildcard_for(model) {
+        Some(of) => {
+            let upstream = model.upstream_name().to_owned();
+            let refined = names.refinements(of, &upstream).find(|other| other.name != model.name);
+            let below = refined.cloned().unwrap_or_else(|| names.instance(of, &upstream));
+            inherit(model, old, below, parsed);
+            of.stored_facts().and_then(|stored| stored.entry(&upstream)).cloned()
+        }
+        None if is_by_api && model.price.is_some() => {
+            let Some(stored) = model.stored_facts() else { return };
+            stored.models.get(ANY_NAME).cloned()
+        }
+        None => return,
+    };
+    let scaled = listed
+        .filter(|_listed| model.has_typed_price())
+        .and_then(|listed| with_listed_rates(model.price.as_ref()?, &listed.price, old));
+    let mut facts =
+        model.stored_facts().cloned().unwrap_or_else(|| FactSource::of(model, next).without_entries());
+    // An export would otherwise return a value from the wildcard to the catalogue's.
+    let taken = [
+        ("price", model.price != own.0),
+        ("context", model.context != own.1),
+        ("output_cap", model.output_cap != own.2),
+    ];
+    facts.filled.retain(|field| !taken.contains(&(field.as_str(), true)));
+    facts.filled.extend([INHERITED, DEFINED].map(str::to_owned));
+    if scaled.is_some() {
+        model.price = scaled;
+        facts.filled.retain(|field| field != "price");
+        facts.filled.push(SCALED.to_owned());
+    }
+    store(model, Some(facts));
+}
+
+fn inherit(model: &mut Model, old: Option<&Model>, mut below: Model, parsed: &ParsedConfig) {
+    let unset = Model {
+        tokenizer: None,
+        image_tokens: None,
+        file_tokens: None,
+        timeouts: Timeouts::default(),
+        limits: Limits::default(),
+        schema: Arc::default(),
+        serving: Arc::default(),
+        request: Box::default(),
+        profile: base::Since::default(),
+        policy: base::Since::default(),
+        ..model.clone()
+    };
+    // Files that create a model together with its private or disabled wildcard offer it to everyone. Later changes keep that.
+    let has_both = parsed.owners.contains_key(&ObjectId::Model(below.name.clone()));
+    let policy = Arc::make_mut(&mut below.policy.0);
+    if old.map_or(has_both, |old| !old.policy.audience.is_private()) {
+        policy.audience.0.clear();
+    }
+    if old.map_or(has_both, |old| old.policy.lifecycle == unset.policy.lifecycle) {
+        policy.lifecycle = unset.policy.lifecycle;
+    }
+    follow(model, &unset, &below);
+    let is_filled = |field| model.stored_facts().is_some_and(|stored| stored.fills(field));
+    let [price, context, cap] = ["price", "context", "output_cap"].map(is_filled);
+    if below.has_typed_price() && (price || model.price.is_none()) {
+        model.price = below.price;
+    }
+    if context && below.context >= model.output_cap.filter(|_typed| !cap) {
+        model.context = below.context.or(model.context);
+    }
+    if cap || model.output_cap.is_none() {
+        model.output_cap =
+            below.output_cap.or(model.output_cap).map(|cap| cap.min(model.context.unwrap_or(cap)));
+    }
+}
+
+/// A price that has only `input` and `output` gets the catalogue's other rates in proportion, and keeps them until it is changed.
+fn with_listed_rates(typed: &Price, listed: &Price, old: Option<&Model>) -> Option<Price> {
+    let main_rates = |price: &Price| {
+        let rates = &price.versions.first()?.rates;
+        Some(Rates { input: rates.input, output: rates.output, ..Rates::default() })
+    };
+    let plain =
+        main_rates(typed).filter(|plain| *typed == Price::flat(*plain) && *plain != Rates::default())?;
+    let old = old.filter(|old| old.stored_facts().is_some_and(|stored| stored.fills(SCALED)));
+    let kept = old.and_then(|old| old.price.clone()).filter(|price| main_rates(price) == Some(plain));
+    kept.or_else(|| Some(Price { versions: vec![listed.versions.first()?.rescaled(&plain)] }))
+}
+
+/// Applies the changes of wildcards to the models that are laid over them and that the files do not define.
+pub(super) fn follow_wildcards(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig) {
+    let names = ModelNames::of(current);
+    let followed = |model: &Model| {
+        let old = names.wildcard_of(model)?;
+        let new = next.models.get(&old.name).filter(|new| *new != old)?;
+        let [old, new] = [old, new].map(|of| of.instance(model.upstream_name().to_owned()));
+        let mut model = model.clone();
+        follow(&mut model, &old, &new);
+        follow_fields!(model, old, new; dialect, context, output_cap);
+        if old.has_typed_price() || new.has_typed_price() || old.provider != new.provider {
+            follow_fields!(model, old, new; price);
+        }
+        Some(model)
+    };
+    let others = next.models.values().filter(|model| {
+        model.inherits_settings() && !parsed.owners.contains_key(&ObjectId::Model(model.name.clone()))
+    });
+    let changed: Vec<_> = others.filter_map(followed).collect();
+    changed.into_iter().for_each(|model| next.apply(Change::Put(model.into())));
+}

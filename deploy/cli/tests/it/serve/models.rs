@@ -1,0 +1,110 @@
+//! The names and prices of a wildcard's models, at `portolan serve` without arguments.
+
+use super::setup::{send, start, word_after};
+use super::*;
+
+#[test]
+fn a_new_model_is_served_at_an_estimate_until_a_catalogue_prices_it() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    let key = word_after(&printed, "Key: ");
+    assert_eq!(send(&gateway, key, "gpt-99").0, 200);
+    until(|| stderr(&site.run("usage --by model")).contains("for lack of a price or of reported usage: 1"));
+    assert!(
+        String::from_utf8_lossy(&site.run("doctor").stdout).contains("openai/gpt-99 has no listed price")
+    );
+
+    let write = |input: &str| {
+        let entry = format!(
+            r#"{{"litellm_provider": "openai", "mode": "chat", "max_output_tokens": 99, "input_cost_per_token": {input}, "output_cost_per_token": 4e-6}}"#
+        );
+        site.write("prices.json", &format!(r#"{{"gpt-5-mini": {entry}, "novel": {entry}}}"#));
+    };
+    let status =
+        |line: &str| site.run(&format!("models prices {line} --from prices.json")).status.code().unwrap();
+    for wrong in ["0", "-5e-7", "0.5", "\"cheap\""] {
+        write(wrong);
+        assert_eq!(status("update"), 3, "{wrong}");
+    }
+    write("5e-7");
+    assert_eq!([status("update --dry-run"), status("check")], [0, 6]);
+    assert_eq!(send(&gateway, key, "novel").0, 404);
+    let epoch = site.json("models prices update --from prices.json --json")["epoch"].as_u64().unwrap();
+    assert_eq!(status("check"), 0);
+    until(|| send(&gateway, key, "novel").0 == 200);
+    assert_eq!(site.json("models prices update --from prices.json --json")["changed"], false);
+    site.json(&format!("config rollback {} --json", epoch - 1));
+    assert_eq!(status("check"), 6);
+}
+
+#[test]
+fn a_keys_budget_for_a_model_binds_only_that_key_under_every_name() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    let key = word_after(&printed, "Key: ");
+    let other = site.json("keys create other --json");
+    site.json("budgets create cap --key first --model gpt-5 --limit 0 --json");
+    site.json("routes create chat --model openai/gpt-5 --json");
+    let names = ["gpt-5", "openai/gpt-5", "gpt-5-2025-08-07", "chat", "gpt-5-mini"];
+    assert_eq!(names.map(|name| send(&gateway, key, name).0), [402, 402, 402, 402, 200]);
+    assert_eq!(send(&gateway, other["secret"].as_str().unwrap(), "chat").0, 200);
+}
+
+#[test]
+fn a_failing_model_opens_only_its_own_circuit_breaker() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    let key = word_after(&printed, "Key: ");
+    assert_eq!(send(&gateway, key, "gpt-4o").0, 200);
+    let failing = r#"{"model": "gpt-4o", "messages": [{"role": "user", "content": "fail"}]}"#;
+    until(|| http(&gateway.url, "POST /v1/chat/completions", key, failing).0 == 503);
+    assert_eq!(send(&gateway, key, "gpt-4o-mini").0, 200);
+}
+
+#[test]
+fn a_capture_and_a_rollout_can_name_the_model_of_a_wildcard() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    let key = word_after(&printed, "Key: ");
+    site.json("routes create chat --model gpt-4o --json");
+    site.json("requests capture start main --model gpt-4o --reason test --json");
+    site.json(
+        "routes rollout start trial --on chat --baseline gpt-4o --canary gpt-4o-mini --steps 50 --json",
+    );
+    let mut users = 0..;
+    until(|| {
+        let headers =
+            format!("content-type: application/json\r\nx-portolan-user: u{}\r\n", users.next().unwrap());
+        let body = r#"{"model": "chat", "messages": [{"role": "user", "content": "hi"}]}"#;
+        exchange(&gateway.url, "POST /v1/chat/completions", key, &headers, body);
+        site.prompts.try_iter().any(|sent| sent.contains("gpt-4o-mini"))
+    });
+}
+
+#[test]
+fn bedrock_embeds_a_list_of_texts_in_order_and_bills_them_all() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    let config = json!({
+        "providers": [{
+            "name": "aws", "preset": "bedrock", "base_url": site.provider, "auth": {"region": "us-east-1"},
+            "credential": "AKIDEXAMPLE:example-secret",
+        }],
+        "models": [{
+            "name": "titan", "provider": "aws", "upstream_model": "amazon.titan-embed-text-v2:0",
+            "operations": ["embeddings"], "price": {"input": 1, "output": 0},
+        }],
+    });
+    site.write("aws.yaml", &config.to_string());
+    site.json("config apply -f aws.yaml --json");
+    let body = r#"{"model": "titan", "input": ["abc", "a", "ab"]}"#;
+    let key = word_after(&printed, "Key: ");
+    until(|| http(&gateway.url, "GET /v1/models/titan", key, "").0 == 200);
+    let response =
+        exchange(&gateway.url, "POST /v1/embeddings", key, "content-type: application/json\r\n", body);
+    let answer: Value =
+        serde_json::from_str(response.lines().find(|line| line.starts_with('{')).unwrap()).unwrap();
+    let lengths = [0, 1, 2].map(|at| answer["data"][at]["embedding"][0].as_f64());
+    assert_eq!(lengths, [3.0, 1.0, 2.0].map(Some), "{response}");
+    until(|| site.json("budgets --json")["budgets"][0]["spent"] == 6_000);
+}
