@@ -43,6 +43,7 @@ pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig,
 
 /// A provider keeps its price for unlisted models, and a new one gets the catalogue's.
 fn fill_unlisted_prices(next: &mut Catalog, current: &Catalog, level: u16) {
+    let mut prices = source::UnlistedPrices::default();
     for changed in current.providers.diff(&next.providers.clone()) {
         if let Some(provider) = next.providers.get_mut(changed.key)
             && provider.default_prices.unlisted.is_none()
@@ -50,7 +51,7 @@ fn fill_unlisted_prices(next: &mut Catalog, current: &Catalog, level: u16) {
         {
             provider.default_prices.unlisted.0 = match changed.old {
                 Some(old) => old.default_prices.unlisted.0.clone(),
-                None => source::unlisted_price(provider),
+                None => prices.of(provider),
             };
         }
     }

@@ -115,11 +115,20 @@ impl FactSource {
     }
 }
 
-/// The estimated price of the models of a new provider that the catalogue lacks.
-pub(super) fn unlisted_price(provider: &Provider) -> Option<Price> {
-    let host = host(&provider.base_url);
-    let stated = provider.policy.catalogue.as_deref();
-    stated.map_or_else(|| model_facts::of_host(&host), model_facts::service)?.dearest_ordinary_price(&host)
+/// The estimated prices of models that the catalogue lacks, by service and host. Finding one reads the service's whole list.
+#[derive(Default)]
+pub(super) struct UnlistedPrices(BTreeMap<(&'static str, String), Option<Price>>);
+
+impl UnlistedPrices {
+    pub(super) fn of(&mut self, provider: &Provider) -> Option<Price> {
+        let host = host(&provider.base_url);
+        let stated = provider.policy.catalogue.as_deref();
+        let service = stated.map_or_else(|| model_facts::of_host(&host), model_facts::service)?;
+        self.0
+            .entry((&service.name, host.clone()))
+            .or_insert_with(|| service.dearest_ordinary_price(&host))
+            .clone()
+    }
 }
 
 fn free() -> Price {
