@@ -263,11 +263,15 @@ impl NodeMetrics {
             let window =
                 consensus.read(|state| state.ledger().budget(row.budget).map(|budget| budget.window));
             let is_rolling = matches!(window, Some(wire::catalog::Window::Rolling { .. }));
+            // A provider's rate is used without credit.
+            let is_rate = consensus.read(|state| {
+                state.ledger().budget(row.budget).is_some_and(|budget| budget.is_provider_rate())
+            });
             let levels = BudgetLevels {
                 limit: row.limit,
                 spent: if is_rolling { row.limit.saturating_sub(row.unspent) } else { row.spent },
                 granted: Amount(granted),
-                debt: row.overrun,
+                debt: if is_rate { Amount::ZERO } else { row.overrun },
                 stranded: row.orphaned.saturating_add(row.written_off),
                 window_end: consensus.read(|state| state.ledger().budget(row.budget)?.window_end(row.window)),
             };

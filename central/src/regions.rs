@@ -129,7 +129,9 @@ impl RegionScheduler {
             }
             let agreed = Arc::clone(&updates.borrow_and_update());
             let table = agreed.table(&edge.region);
-            let notice = Some(agreed.notice(&edge.node, &edge.region));
+            let mut notice = agreed.notice(&edge.node, &edge.region);
+            notice.contexts.0.clone_from(&self.observations.lock().contexts);
+            let notice = Some(notice);
             let update = match &last_table {
                 None => TableUpdate::Full(table.clone()),
                 Some(last) if last.stamp == table.stamp => TableUpdate::Current,

@@ -115,6 +115,8 @@ pub enum BudgetError {
         /// Whether the call waited for credit.
         waited: bool,
     },
+    /// A rate of a provider's account has no room now, or without `retry_after` ever.
+    RateExceeded { budget: BudgetId, retry_after: Option<Duration> },
     /// Spend has reached a threshold that rejects calls.
     ThresholdReached {
         budget: BudgetId,
@@ -200,6 +202,7 @@ impl Budgets {
 
     /// Installs the budgets of a new configuration.
     pub fn install(&self, budgets: &BTreeMap<Name, Budget>) {
+        self.shared.rates.update(&Vec::from_iter(budgets.values()), |_all| true, self.shared.host.now());
         self.update(|state| state.wallet.install(budgets));
     }
 
@@ -209,6 +212,9 @@ impl Budgets {
         changed: impl IntoIterator<Item = &'a Budget>,
         removed: impl IntoIterator<Item = BudgetId>,
     ) {
+        let changed = Vec::from_iter(changed);
+        let removed = Vec::from_iter(removed);
+        self.shared.rates.update(&changed, |budget| removed.contains(&budget), self.shared.host.now());
         self.update(|state| state.wallet.update_budgets(changed, removed));
     }
 
@@ -233,16 +239,25 @@ impl Budgets {
         amounts: &[(BudgetId, Amount)],
         queue: Duration,
     ) -> Result<Hold, BudgetError> {
-        let mut rates = Vec::new();
-        let (held, waited) = match self.take_credit(&identity.tenant, amounts, queue).await {
-            Err(BudgetError::Unavailable { budget }) if self.provider_rate(budget).is_some() => {
-                let mut others = amounts.to_vec();
-                rates = Box::pin(self.take_rates(&mut others)).await?;
-                self.take_credit(&identity.tenant, &others, queue).await?
+        if !(self.shared.rates.has_any(amounts.iter().map(|(budget, _amount)| *budget))
+            && self.shares_rates())
+        {
+            match self.take_credit(&identity.tenant, amounts, queue).await {
+                Err(BudgetError::Unavailable { budget })
+                    if self.shared.rates.has_any([budget].into_iter()) => {}
+                taken => {
+                    return taken
+                        .map(|(held, waited)| Hold::new(self.clone(), request, identity, held, waited));
+                }
             }
-            taken => taken?,
-        };
-        Ok(Hold::new(self.clone(), request, identity, held, rates, waited))
+        }
+        // A call that waits for credit must not occupy a rate meanwhile.
+        let (rates, others): (Vec<_>, Vec<_>) = amounts
+            .iter()
+            .copied()
+            .partition(|(budget, _amount)| self.shared.rates.has_any([*budget].into_iter()));
+        let (held, waited) = self.take_credit(&identity.tenant, &others, queue).await?;
+        Box::pin(Hold::new(self.clone(), request, identity, held, waited).with_rates(&rates)).await
     }
 
     /// Also returns whether the call waited for credit.

@@ -213,6 +213,7 @@ impl BoundEdge {
             rng: Rng::new(&host),
             masking_keys: Default::default(),
             fingerprints: Default::default(),
+            server_contexts: Arc::default(),
             body_memory: serving.bodies.clone(),
             stall_monitor: StallMonitor::default(),
             lame_duck: AtomicBool::new(false),
@@ -277,7 +278,10 @@ async fn start_background_tasks(
 ) -> Result<(), NodeError> {
     let host = &edge.host;
     placement::start(edge, config).await.map_err(NodeError::Placement)?;
+    save_daily_usage(edge, config, background.clone()).await;
+    edge.node.server_contexts.connect(edge.dispatcher.egress());
     let local = LocalEdge {
+        server_contexts: Arc::clone(&edge.node.server_contexts),
         host: host.clone(),
         node: edge.node.name.clone(),
         region: edge.node.region.clone(),
@@ -338,6 +342,18 @@ async fn start_watchers(
     drop(host.spawn("apply", applying));
     drop(host.spawn("warm", warm_up(Arc::clone(edge), egress.clone(), view, acme, background.clone())));
     secrets
+}
+
+async fn save_daily_usage(edge: &Edge, config: &Config, stop: StopToken) {
+    let limits = edge.admission.limit_queue.clone();
+    limits.daily_usage().open(&config.data).await;
+    drop(edge.host.spawn("daily-usage", async move {
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            () = limits.daily_usage().save_regularly() => {}
+        }
+    }));
 }
 
 /// Reads the tokenizers that models name, from files in `dir`.
@@ -519,6 +535,7 @@ impl RunningEdge {
     /// endpoint.
     async fn shut_down(mut self) -> Result<(), NodeError> {
         self.leaving.stop();
+        self.edge.admission.limit_queue.daily_usage().save().await;
         let left = match ended(&mut self.control).await {
             Err(error @ ControlError::Superseded) => {
                 tracing::warn!(%error, "failed to send the final report to central");

@@ -99,6 +99,12 @@ impl Fingerprints {
         }
     }
 
+    /// A copy that can outlive the request's body.
+    pub(crate) fn without_body(&self) -> Self {
+        let text_hash = self.text_hash.clone();
+        Self { tenant: self.tenant.clone(), text_hash, body: Bytes::new(), known: Lock::default(), ..*self }
+    }
+
     /// The key of a result that depends on `parts`: settings and texts, within the body or not.
     pub(crate) fn key(&self, parts: &[&[u8]]) -> ResultKey {
         let mut hasher = blake3::Hasher::new_keyed(&self.result_key);

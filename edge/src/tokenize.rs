@@ -5,7 +5,9 @@
 //! counting. Beyond the cached texts, only a limited number of bytes per call is counted. The rest, and any text that
 //! the tokenizer rejects, is bounded by its byte length.
 
+mod contexts;
 mod files;
+pub(crate) mod media;
 mod sample;
 
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use wire::catalog::{Model, Operation};
 use wire::control::MissingTokenizer;
 
 use crate::reuse::{Fingerprints, ResultKey, ResultTable};
+pub(crate) use contexts::ServerContexts;
 use files::TokenizerFiles;
 use sample::BodyText;
 pub(crate) use sample::Sampling;
@@ -65,6 +68,8 @@ struct TokenCounterInner {
     calibrations: Lock<GenerationCache<ModelName, Calibration>>,
     /// Whether each vocabulary of [`Tokenizer::BUILT_IN`] has been built; the first use is slow.
     built: [AtomicBool; Tokenizer::BUILT_IN.len()],
+    /// Limits the requests whose files are being read.
+    file_readers: Arc<tokio::sync::Semaphore>,
     /// Tokenizer files that models reference.
     files: ArcSwap<TokenizerFiles>,
     /// Unavailable tokenizers, as reported to central.
@@ -81,6 +86,8 @@ pub(crate) struct CallInput {
     pub(crate) sampling: Sampling,
     /// The tokenizers by their configured names.
     pub(crate) tokenizers: Vec<(String, Tokenizer)>,
+    /// Whether the model gets the text of a tool's result as it is, so that it can be counted.
+    pub(crate) counts_results: bool,
     /// `None` if no count is reused or kept.
     pub(crate) fingerprints: Option<Arc<Fingerprints>>,
 }
@@ -108,6 +115,7 @@ impl TokenCounter {
             counts: ResultTable::new(CACHE_BYTES, CACHE_IDLE_LIFETIME),
             calibrations: Lock::new(GenerationCache::with_capacity(MAX_CALIBRATED_MODELS)),
             built: Default::default(),
+            file_readers: Arc::new(tokio::sync::Semaphore::new(1)),
             files: ArcSwap::default(),
             missing: ArcSwap::default(),
         }))
@@ -188,6 +196,7 @@ impl CallInput {
             spans,
             sampling: Sampling::Largest,
             tokenizers: Vec::new(),
+            counts_results: false,
             fingerprints: None,
         }
     }
@@ -235,6 +244,11 @@ impl InputTokens {
         self.exact(model).map(|exact| exact.counted).unwrap_or_default()
     }
 
+    /// The count of the first tokenizer.
+    pub(crate) fn first_count(&self) -> Option<CountedInput> {
+        Some(self.exact.first()?.counted)
+    }
+
     /// Best estimate of the whole input at a model.
     pub(crate) fn likely(&self, model: &Model) -> Tokens {
         self.exact(model).map_or(self.estimated, |exact| exact.counted.tokens.saturating_add(exact.rest))
@@ -265,7 +279,11 @@ impl TokenCounterInner {
         if is_inline && input.json.value_count() > MAX_INLINE_VALUES {
             return None;
         }
-        let texts = input.texts();
+        let mut texts = input.texts();
+        if input.counts_results {
+            let results = texts.templated_json.extract_if(.., |json| json.starts_with('"'));
+            texts.contents.extend(results.map(|raw| InputText { raw }));
+        }
         let mut exact = Vec::new();
         let mut bytes = TextBytes::default();
         for (name, tokenizer) in &input.tokenizers {

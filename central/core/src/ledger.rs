@@ -253,6 +253,7 @@ impl Ledger {
                     return;
                 }
                 budget_accounts.accounts.entry((charge.budget.user(), open)).or_default();
+                self.record_rate_history(charge.budget);
                 open
             }
             known => known,

@@ -148,6 +148,7 @@ impl RegionsState {
             ids: self.ids.clone(),
             latches: self.latches.keys().cloned().collect(),
             returns: self.returns.clone(),
+            contexts: base::Since::default(),
             desired_replicas: goal.map(|goal| goal.replicas.clone()).unwrap_or_default(),
         }
     }

@@ -211,7 +211,7 @@ fn account(
         remaining: row.map_or(untouched, |row| row.left),
         reserved: of(|row| row.orphaned),
         unspent: Some(row.map_or(untouched, |row| row.unspent)),
-        debt: of(|row| row.overrun),
+        debt: if budget.is_provider_rate() { Amount::ZERO } else { of(|row| row.overrun) },
         written_off: of(|row| row.written_off),
         corrected: row.map(|row| row.corrected).unwrap_or_default(),
         holders,

@@ -21,9 +21,6 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_LIST_BYTES: usize = 8 * 1024 * 1024;
 const MAX_MODELS: usize = 2_000;
 
-/// The places where servers state the context that they run with.
-const CONTEXT_POINTERS: [&str; 4] = ["/max_model_len", "/meta/n_ctx", "/context_length", "/context_window"];
-
 pub(super) fn routes(routes: &mut Routes) {
     routes
         .get("/v1/presets", presets, Permission::ReadConfig)
@@ -127,11 +124,10 @@ fn read_list(body: &[u8]) -> Option<Vec<api::ServerModel>> {
     let list = if root.is_array() { &root } else { root.get("data")? };
     let model = |entry: &Value| {
         let name = entry.get("id")?.as_str().filter(|name| !name.contains(char::is_control))?;
-        let context = CONTEXT_POINTERS.iter().find_map(|pointer| entry.pointer(pointer)?.as_u64());
         let operations = vec![model_facts::likely_operation(name).as_str().to_owned()];
         Some(api::ServerModel {
             name: name.to_owned(),
-            context: context.filter(|tokens| *tokens > 0),
+            context: egress::listed_context(entry).map(|tokens| tokens.0),
             operations,
         })
     };

@@ -32,6 +32,8 @@ pub(super) struct MeshObservations {
     pub(super) speeds: RegionalSpeeds,
     /// Of the pools that are placed automatically.
     pub(super) trends: BTreeMap<PoolId, DemandTrend>,
+    /// The largest context that each model's servers list.
+    pub(super) contexts: BTreeMap<base::ModelName, Tokens>,
     monitor: MeshMonitor,
     /// Pools with a known speed, and whether it is configured.
     planned: BTreeMap<PoolId, bool>,
@@ -62,6 +64,7 @@ impl MeshObservations {
             monitor: MeshMonitor::new(SiteSet::NONE, now),
             speeds: RegionalSpeeds::default(),
             trends: BTreeMap::new(),
+            contexts: BTreeMap::new(),
             planned: BTreeMap::new(),
             placed: BTreeSet::new(),
             closed: BTreeSet::new(),
@@ -115,6 +118,11 @@ impl MeshObservations {
         self.edges.retain(|_, observed| now < observed.at + DIGEST_TTL);
         if now >= self.next_refresh {
             self.next_refresh = now + LAYOUT_REFRESH_INTERVAL;
+            self.contexts.clear();
+            for (model, context) in self.edges.values().flat_map(|edge| edge.digest.contexts.iter()) {
+                let largest = self.contexts.entry(model.clone()).or_default();
+                *largest = (*largest).max(*context);
+            }
             let catalog =
                 &catalog.with_discovered(self.edges.values().flat_map(|edge| edge.digest.discovered.iter()));
             self.layout = MeshLayout { rtts: std::mem::take(&mut self.layout.rtts), ..MeshLayout::default() };

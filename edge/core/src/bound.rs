@@ -1,28 +1,29 @@
 //! The upper bound on a call's cost, which a strict budget must hold before the call is sent.
 //!
-//! Input is bounded by the dialect from the body's size, and never exceeds the model's context. Output per choice is
-//! the smaller of the client's cap and the model's, or else the remaining context; it is multiplied by the number of
-//! choices. If the client gave no cap, or one above the model's, the cap is added to the upstream request, because the
-//! bound would otherwise be a guess. An added cap leaves room for the input. An unbounded quantity is `None`, never
-//! zero.
+//! Input is bounded by the dialect from the body's size, and never exceeds the model's context. Output is bounded for each
+//! choice by a cap or by the context. An unbounded quantity is `None`, never zero.
 //!
 //! Cost uses the price in effect at admission. It assumes the highest input and output rates, the most expensive tier
 //! that the input can reach, and the model's full timeout as duration. [`ChargeableExtras`] add fees, higher rates and further
 //! passes.
 
+mod output;
+
 use base::{Amount, ChargeableExtras, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
 use wire::catalog::{Budget, BudgetMode, Model, Operation};
 
-/// Tokens left free for a chat template when a cap is added.
-const TEMPLATE_MARGIN: u64 = 256;
+use output::OutputBound;
+pub use output::is_cap_optional;
+
+/// The tokens of one result of a hosted tool in a likely cost.
+const LIKELY_RESULT_TOKENS: u64 = 8_192;
+/// A likely cost has the input read again at most this often. Providers bill those passes mostly as cached.
+const LIKELY_REREADS: u64 = 2;
 
 /// The output that a rate reserves for each choice: without a cap of the client's, and at most. Agents send caps of tens
 /// of thousands of tokens with every request, and use a few hundred.
 const LIKELY_OUTPUT: Tokens = Tokens(1_024);
 const MAX_LIKELY_OUTPUT: Tokens = Tokens(4_096);
-
-/// The output that a budget assumes at a model whose price is an estimate and whose limits are unknown.
-const UNLISTED_OUTPUT: Tokens = Tokens(16_384);
 
 /// The value of [`CostBound::unbounded`] for a compaction at a model whose context is unknown.
 pub const COMPACTION: &str = "compaction";
@@ -40,6 +41,12 @@ pub struct CallSize {
     pub likely_is_complete: bool,
     /// The client's cap on output tokens per choice.
     pub cap: Option<Tokens>,
+    /// The cap that a budget puts on them.
+    pub budget_cap: Option<Tokens>,
+    /// The limit that a budget puts on the uses of hosted tools. With it, their likely cost replaces their worst case.
+    pub max_tool_uses: Option<u32>,
+    /// The largest context that the model's servers list.
+    pub server_context: Option<Tokens>,
     /// Whether the call is a compaction. That accepts no cap, so only the context bounds its output.
     pub is_compaction: bool,
     /// Number of choices requested; at least 1.
@@ -75,6 +82,12 @@ pub struct CostBound {
     pub price_from: Option<WallMs>,
     /// Output cap to add to the upstream request, if the client gave none or a larger one.
     pub wire_cap: Option<Tokens>,
+    /// Whether that cap is added only because a budget needs one.
+    pub assumes_cap: bool,
+    /// Whether the client's cap is left out, because it exceeds the context.
+    pub removes_cap: bool,
+    /// See [`CallSize::max_tool_uses`].
+    pub max_tool_uses: Option<u32>,
     /// Chargeable extras that the bound includes.
     pub extras: ChargeableExtras,
 }
@@ -90,52 +103,36 @@ pub struct MissingBounds {
     pub output: bool,
 }
 
+impl CallSize {
+    /// The larger of the configured and the listed context, because a server does not know the former.
+    fn context(&self, model: &Model) -> Option<Tokens> {
+        model.context.max(self.server_context)
+    }
+}
+
 impl CostBound {
-    /// Computes the bound of a call at `model`, with the price in effect at `at`. A cap derived from the context is
-    /// sent upstream only if `strict`, which means that a strict budget relies on the bound.
+    /// Computes the bound of a call at `model`, with the price in effect at `at`. `strict` means that a
+    /// budget relies on the bound.
     #[must_use]
     pub fn of(size: &CallSize, operation: Operation, model: &Model, strict: bool, at: WallMs) -> Self {
-        let input = input(size, operation, model);
+        let context = size.context(model);
+        let input = input(size, operation, context);
         let price = model.price.as_ref().and_then(|price| price.at(at));
-        let (each, wire_cap) = match operation {
-            Operation::Embeddings
-            | Operation::Moderations
-            | Operation::Rerank
-            | Operation::Infer
-            | Operation::Mcp
-            | Operation::Passthrough => (Some(Tokens(0)), None),
-            Operation::Chat if size.is_compaction => (model.context.filter(|_context| strict), None),
-            Operation::Chat | Operation::Completions => {
-                let (each, wire_cap) = output_per_choice(size, model, input, strict);
-                // Fitting raises a cap to the target's minimum.
-                let min = model.profile.traits.min_output_cap_in(model.dialect).unwrap_or(0);
-                (each.map(|each| each.max(Tokens(min.into()))), wire_cap)
-            }
-            // These APIs accept no cap, so the model's own limit is the bound.
-            Operation::Realtime => (model.output_cap, None),
-            Operation::Images
-            | Operation::ImageEdits
-            | Operation::Transcriptions
-            | Operation::Translations
-            | Operation::Speech => {
-                let free_output = price.is_none_or(PriceVersion::is_free_by_output).then_some(Tokens(0));
-                (model.output_cap.or(free_output), None)
-            }
-        };
-        let is_unlisted = strict
-            && each.is_none()
-            && !size.is_compaction
-            && price.is_some_and(|price| price.extras.is_estimate);
-        let assumed = is_unlisted.then_some(UNLISTED_OUTPUT);
-        let wire_cap = wire_cap.or_else(|| assumed.filter(|_cap| operation.is_capped()));
-        let output =
-            each.or(assumed).map(|each| Tokens(each.0.saturating_mul(u64::from(size.choices.max(1)))));
+        let each = OutputBound::of(size, operation, model, price, strict);
+        let output = each.tokens.map(|each| Tokens(each.0.saturating_mul(u64::from(size.choices.max(1)))));
         let non_token_usage =
             Usage { images: size.images, busy_ms: model.timeouts.total_ms, ..Usage::default() };
         let likely = input.map_or(size.likely, |most| size.likely.min(most));
         let extras = size.extras.at(price);
+        let extras = size.max_tool_uses.map_or(extras, |most| extras.limited(most));
+        let likely_passes = size
+            .max_tool_uses
+            .and(input)
+            .filter(|_first| extras.rounds() > 0)
+            .map(|first| likely_input(&extras, first, likely));
         let likely_usage = Usage { input: likely, output: output.unwrap_or_default(), ..non_token_usage };
-        let (input, output) = all_passes(&extras, input, output, model.context);
+        let (input, output) = all_passes(&extras, input, output, context);
+        let input = input.into_iter().chain(likely_passes).min();
         let cost = price.and_then(|price| most(price, &extras, input, output, non_token_usage));
         let likely_cost = cost.zip(price).map(|(_bounded, price)| price.cost(&extras.complete(likely_usage)));
         let likely_each = size.cap.map_or(LIKELY_OUTPUT, |cap| cap.min(MAX_LIKELY_OUTPUT));
@@ -144,7 +141,7 @@ impl CostBound {
         let price_from = model.price.as_ref().and_then(|price| price.version_time(at));
         let likely_is_complete = size.likely_is_complete;
         let unbounded = size.unbounded.filter(|_| input.is_none());
-        let unbounded = (size.is_compaction && model.context.is_none()).then_some(COMPACTION).or(unbounded);
+        let unbounded = (size.is_compaction && context.is_none()).then_some(COMPACTION).or(unbounded);
         Self {
             input,
             unbounded,
@@ -156,7 +153,10 @@ impl CostBound {
             cost,
             likely_cost,
             price_from,
-            wire_cap,
+            wire_cap: each.wire_cap,
+            assumes_cap: each.is_assumed,
+            removes_cap: each.removes_cap,
+            max_tool_uses: size.max_tool_uses,
             extras,
         }
     }
@@ -186,13 +186,11 @@ impl CostBound {
         if budget.mode != BudgetMode::Strict && budget.unit == Unit::NanoUsd && self.price_from.is_none() {
             return Some(Amount::ZERO);
         }
-        let most = self.amount(budget.unit)?;
-        if !budget.is_provider_token_rate() {
-            return Some(most);
+        if budget.is_provider_token_rate() {
+            Some(Amount(self.likely_tokens()))
+        } else {
+            self.amount(budget.unit)
         }
-        let with_margin = self.likely.0.saturating_add(self.likely.0 / 4 + TEMPLATE_MARGIN * 4);
-        let input = self.input?.0.min(if self.likely_is_complete { with_margin } else { u64::MAX });
-        Some(Amount(input.saturating_add(self.likely_output.0)))
     }
 
     /// The amount that a budget in `unit` must hold; `None` if unbounded.
@@ -256,47 +254,22 @@ fn all_passes(
     (all_input, output.map(|output| times(output, extras.output_passes(input))))
 }
 
-fn input(size: &CallSize, operation: Operation, model: &Model) -> Option<Tokens> {
-    match (size.input, model.context) {
+/// A generous estimate of the input over all passes, given the bound and the estimate of the first.
+fn likely_input(extras: &ChargeableExtras, first: Tokens, likely: Tokens) -> Tokens {
+    let rounds = u64::from(extras.rounds());
+    let added =
+        likely.0.saturating_mul(rounds.min(LIKELY_REREADS)).saturating_add(rounds * LIKELY_RESULT_TOKENS);
+    Tokens(first.0.saturating_add(added).saturating_mul(extras.output_passes(Some(first))))
+}
+
+fn input(size: &CallSize, operation: Operation, context: Option<Tokens>) -> Option<Tokens> {
+    match (size.input, context) {
         // Calls other than chat can have many inputs, each as long as the context.
         (Some(counted), Some(_)) if operation != Operation::Chat => Some(counted),
         (Some(counted), Some(context)) => Some(counted.min(context)),
         (Some(bound), None) | (None, Some(bound)) => Some(bound),
         (None, None) => None,
     }
-}
-
-/// The output that fits the context beside the input, because servers reject a cap beyond it. `None` if the context is
-/// unknown or the input alone fills it.
-fn room_for_output(size: &CallSize, model: &Model) -> Option<Tokens> {
-    let context = model.context?.0;
-    let likely = size.likely.0;
-    let with_margin = likely.saturating_add(likely / 4).saturating_add(TEMPLATE_MARGIN);
-    let input = size.input.map_or(with_margin, |bound| bound.0.min(with_margin));
-    // Near the end of the context, the margin must not take all that is left.
-    let room = context.saturating_sub(input).max(context.saturating_sub(likely) / 2);
-    (room > 0).then_some(Tokens(room))
-}
-
-/// Returns the maximum tokens per choice, and the cap to send upstream.
-fn output_per_choice(
-    size: &CallSize,
-    model: &Model,
-    input: Option<Tokens>,
-    strict: bool,
-) -> (Option<Tokens>, Option<Tokens>) {
-    match (size.cap, model.output_cap) {
-        (Some(given), Some(most)) if given <= most => return (Some(given), None),
-        (Some(given), None) => return (Some(given), None),
-        (Some(_) | None, Some(most)) => {
-            let cap = room_for_output(size, model).map_or(most, |room| room.min(most));
-            return (Some(cap), Some(cap));
-        }
-        (None, None) => {}
-    }
-    let left = model.context.zip(input).and_then(|(context, input)| context.0.checked_sub(input.0));
-    let cap = left.filter(|left| *left > 0 && strict).map(Tokens);
-    (cap, cap)
 }
 
 #[cfg(test)]
@@ -321,15 +294,53 @@ mod tests {
     }
 
     #[test]
-    fn an_added_cap_leaves_room_for_the_input() {
-        let model = Model { context: Some(Tokens(8_192)), output_cap: Some(Tokens(8_000)), ..model() };
-        for (likely, cap, expected) in
-            [(1_000, None, 6_686), (1_000, Some(9_000), 6_686), (8_000, None, 96), (9_000, None, 8_000)]
+    fn no_cap_is_guessed_where_the_context_is_the_bound() {
+        let context = Some(Tokens(8_192));
+        for (typed, listed, output_cap) in
+            [(context, None, None), (None, context, None), (context, context, context)]
         {
-            let size = CallSize { likely: Tokens(likely), cap: cap.map(Tokens), ..text(likely * 4) };
-            let bound = CostBound::of(&size, Operation::Chat, &model, true, NOW);
-            assert_eq!((bound.output, bound.wire_cap), (Some(Tokens(expected)), Some(Tokens(expected))));
+            for cap in [None, Some(Tokens(32_000))] {
+                let model = Model { context: typed, output_cap, ..model() };
+                let size = CallSize { cap, server_context: listed, ..text(9_000) };
+                let bound = CostBound::of(&size, Operation::Chat, &model, true, NOW);
+                assert_eq!((bound.output, bound.wire_cap, bound.removes_cap), (context, None, cap.is_some()));
+            }
         }
+    }
+
+    #[test]
+    fn a_server_that_lists_no_context_gets_its_configured_cap() {
+        let limit = Some(Tokens(8_192));
+        let model = Model { context: limit, output_cap: limit, ..model() };
+        assert_eq!(CostBound::of(&text(100), Operation::Chat, &model, true, NOW).wire_cap, limit);
+    }
+
+    #[test]
+    fn the_cap_of_a_text_completion_is_never_removed() {
+        let model = Model { context: Some(Tokens(8_192)), output_cap: None, ..model() };
+        let size = CallSize { cap: Some(Tokens(32_000)), ..text(192) };
+        assert_eq!(
+            CostBound::of(&size, Operation::Completions, &model, true, NOW).wire_cap,
+            Some(Tokens(8_000))
+        );
+    }
+
+    #[test]
+    fn an_api_that_needs_a_cap_gets_one_that_fits_beside_the_input() {
+        let limit = Some(Tokens(8_192));
+        let model = Model { dialect: Dialect::Anthropic, context: limit, output_cap: limit, ..model() };
+        let cap = |input| CostBound::of(&text(input), Operation::Chat, &model, true, NOW).wire_cap.unwrap().0;
+        assert_eq!([1_000, 16_000].map(cap), [7_192, 2_096]);
+    }
+
+    #[test]
+    fn a_text_completion_keeps_its_default_length() {
+        let bound = |context| {
+            let model = Model { context, output_cap: Some(Tokens(50)), ..model() };
+            let bound = CostBound::of(&text(10), Operation::Completions, &model, true, NOW);
+            (bound.output.unwrap().0, bound.wire_cap)
+        };
+        assert_eq!([None, Some(Tokens(99))].map(bound), [(16, Some(Tokens(16))), (99, None)]);
     }
 
     #[test]
@@ -363,18 +374,12 @@ mod tests {
     }
 
     #[test]
-    fn without_a_cap_the_models_goes_on_the_wire_else_what_the_context_leaves() {
+    fn without_a_cap_the_models_goes_on_the_wire() {
         let capped = Model { output_cap: Some(Tokens(200)), ..model() };
         assert_eq!(
             CostBound::of(&text(1_000), Operation::Chat, &capped, false, NOW).wire_cap,
             Some(Tokens(200))
         );
-        let roomy = Model { context: Some(Tokens(4_000)), ..model() };
-        assert_eq!(
-            CostBound::of(&text(1_000), Operation::Chat, &roomy, true, NOW).wire_cap,
-            Some(Tokens(3_000))
-        );
-        assert_eq!(CostBound::of(&text(1_000), Operation::Chat, &roomy, false, NOW).wire_cap, None);
     }
 
     #[test]
@@ -500,8 +505,11 @@ mod tests {
             let bound = CostBound::of(&size, Operation::Chat, &model, strict, NOW);
             let wire = bound.wire_cap.map_or(given, |cap| Some(given.map_or(cap.0, |given| given.min(cap.0))));
             let counted = bound.output.map(|output| output.0);
-            prop_assert_eq!(counted, wire.map(|wire| wire * u64::from(choices)));
-            prop_assert!(most.is_none() || wire <= most);
+            let allowed = wire.filter(|_cap| !bound.removes_cap).or(context);
+            if strict || counted.is_some() {
+                prop_assert_eq!(counted, allowed.map(|each| each * u64::from(choices)));
+            }
+            prop_assert!(most.is_none() || allowed <= most.map(|most| most + size.likely.0));
         }
 
         #[test]
@@ -531,14 +539,10 @@ mod tests {
     fn text(tokens: u64) -> CallSize {
         CallSize {
             input: Some(Tokens(tokens)),
-            unbounded: None,
             likely: Tokens(tokens / 4),
             likely_is_complete: true,
-            cap: None,
-            is_compaction: false,
             choices: 1,
-            images: 0,
-            extras: ChargeableExtras::default(),
+            ..CallSize::default()
         }
     }
 

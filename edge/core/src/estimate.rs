@@ -35,6 +35,8 @@ pub struct Calibration {
     output: Ratio,
     /// Output tokens per microsecond of the whole attempt.
     speed: Ratio,
+    /// Whether the model has reported more input than a tokenizer that its name implies allowed for.
+    pub has_other_tokenizer: bool,
 }
 
 /// A ratio of two exponentially decayed sums.

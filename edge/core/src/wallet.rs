@@ -330,10 +330,13 @@ impl Wallet {
                 .find(|(id, _cost)| *id == part.budget)
                 .map_or(Amount::ZERO, |(_id, cost)| *cost);
             let amount = cost.min(part.amount);
-            self.settle_part(held.incarnation, part, amount);
             if let Some(state) = self.budgets.get_mut(&part.budget) {
                 state.record_cost(cost);
+                if held.incarnation == self.current {
+                    state.count_spending(part, cost);
+                }
             }
+            self.settle_part(held.incarnation, part, amount);
             let overrun = cost.saturating_sub(part.amount);
             let is_dropped = !charges.is_empty() && base::mutant!(SecondChargeDropped);
             if cost > Amount::ZERO && !is_dropped {
@@ -408,7 +411,7 @@ impl Wallet {
     }
 
     fn part(&self, budget: BudgetId, amount: Amount) -> Option<HoldPart> {
-        let state = self.budgets.get(&budget).filter(|state| !state.is_over_limit())?;
+        let state = self.budgets.get(&budget).filter(|state| state.has_room_for(amount))?;
         let open = state.open();
         if let Some((window, account)) = open
             && self.usable(account) >= amount
@@ -498,7 +501,7 @@ impl Wallet {
             return HoldRejection { budget: BudgetId::default(), reason: HoldRejectReason::Unavailable };
         };
         let reason = match self.budgets.get(budget) {
-            Some(state) if state.is_over_limit() => state.exceeded(true),
+            Some(state) if *amount > state.left() => state.exceeded(true),
             Some(state) if state.lacks_only_ceiling(*amount) => HoldRejectReason::Journal,
             Some(state) if self.attached && !state.may_be_granted(*amount) => HoldRejectReason::Busy,
             // Central reported enough credit but did not grant it; it may have lost its leader.

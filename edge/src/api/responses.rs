@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dialect::canon::ConversionError;
-use json::{RawObject, array, quoted};
+use dialect::view::items::listed;
+use json::{RawObject, array};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use wire::responses::StoreRecord;
@@ -108,23 +109,4 @@ fn page(uri: &http::Uri, response: &str, items: Vec<Bytes>) -> Result<Bytes, Con
         items.iter().map(|(id, item)| listed(id, item).unwrap_or_else(|| item.clone())).collect();
     let end = format!(r#","first_id":{first},"last_id":{last},"has_more":{has_more}}}"#);
     Ok([br#"{"object":"list","data":"#.as_slice(), &array(data.iter()), end.as_bytes()].concat().into())
-}
-
-/// An item in the form that lists have: with an id, a type and a status, and with a message's text in parts.
-fn listed(id: &str, item: &[u8]) -> Option<Bytes> {
-    let mut item = RawObject::parse_unique(item)?;
-    item.set("id", quoted(id));
-    for (name, default) in [("type", "message"), ("status", "completed")] {
-        if item.get(name).is_none() {
-            item.set(name, quoted(default));
-        }
-    }
-    if let Some(text) = item.string("content") {
-        let part = match item.string("role").as_deref() {
-            Some("assistant") => json!({"type": "output_text", "text": text, "annotations": []}),
-            _input => json!({"type": "input_text", "text": text}),
-        };
-        item.set("content", json!([part]).to_string());
-    }
-    Some(item.write())
 }

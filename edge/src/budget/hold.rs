@@ -21,7 +21,7 @@ pub struct Hold {
     request: RequestId,
     identity: BillingIdentity,
     held: Option<WalletHold>,
-    /// Replaces the credit of providers' rates while central is unreachable.
+    /// The parts of providers' rates, which need no credit.
     rates: Vec<RatePermit>,
     waited: bool,
 }
@@ -32,16 +32,23 @@ impl Hold {
         request: RequestId,
         identity: BillingIdentity,
         held: WalletHold,
-        rates: Vec<RatePermit>,
         waited: bool,
     ) -> Self {
-        Self { budgets, request, identity, held: Some(held), rates, waited }
+        Self { budgets, request, identity, held: Some(held), rates: Vec::new(), waited }
+    }
+
+    /// Adds parts of providers' rates. If one is refused, or the call is cancelled, the credit is released.
+    pub(super) async fn with_rates(mut self, amounts: &[(BudgetId, Amount)]) -> Result<Self, BudgetError> {
+        let mut unused = UnusedCredit { budgets: self.budgets.clone(), held: self.held.take() };
+        self.rates = self.budgets.take_rates(amounts).await?;
+        self.held = unused.held.take();
+        Ok(self)
     }
 
     /// Settles at the call's `actual` cost under each budget; budgets that are not listed pay nothing. Returns the
     /// spooled receipt, with its charges filled in.
-    pub fn settle(mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Arc<Receipt> {
-        rates::settle(&mut self.rates, actual);
+    pub fn settle(mut self, mut receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Arc<Receipt> {
+        receipt.charges = rates::settle(&mut self.rates, actual);
         match self.held.take() {
             Some(held) => self.budgets.settle(held, receipt, actual),
             None => Arc::new(receipt),
@@ -49,8 +56,8 @@ impl Hold {
     }
 
     /// Settles only the budgets listed in `actual`, with a separate receipt.
-    pub(crate) fn settle_part(&mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) {
-        rates::settle(&mut self.rates, actual);
+    pub(crate) fn settle_part(&mut self, mut receipt: Receipt, actual: &[(BudgetId, Amount)]) {
+        receipt.charges = rates::settle(&mut self.rates, actual);
         let Some(held) = &mut self.held else { return };
         let part = held.split_off(|budget| actual.iter().any(|(named, _cost)| *named == budget));
         self.budgets.update(|state| drop(state.bill(part, receipt, actual)));
@@ -125,6 +132,20 @@ impl Drop for Hold {
     }
 }
 
+/// Credit of a call that is not admitted yet. Dropping it leaves no receipt.
+struct UnusedCredit {
+    budgets: Budgets,
+    held: Option<WalletHold>,
+}
+
+impl Drop for UnusedCredit {
+    fn drop(&mut self) {
+        if let Some(held) = self.held.take() {
+            self.budgets.release(held);
+        }
+    }
+}
+
 impl Budgets {
     fn settle(&self, held: WalletHold, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Arc<Receipt> {
         self.update(|state| {
@@ -150,7 +171,8 @@ impl BudgetsState {
         actual: &[(BudgetId, Amount)],
     ) -> Arc<Receipt> {
         let settled = self.wallet.settle(held, actual);
-        receipt.charges = settled.charges;
+        let of_rates = std::mem::replace(&mut receipt.charges, settled.charges);
+        receipt.charges.extend(of_rates);
         let receipt = Arc::new(receipt);
         self.spool.push(settled.incarnation, Arc::clone(&receipt));
         receipt

@@ -1,27 +1,29 @@
-//! Enforces the rates of provider accounts while central is unreachable.
+//! Enforces the rates of provider accounts as limits that the edges of the mesh share.
 //!
-//! Those rates are rolling budgets, which only central refills. Without it, edges share each as a limit of the mesh instead.
-//! Such calls leave no charge, because their minute has passed when central returns.
+//! The configuration has each rate as a rolling budget, and receipts report its use to that. Below format level 4, edges lease
+//! credit from it, and use these limits only while central is unreachable.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use base::{Amount, BudgetId};
+use arc_swap::ArcSwap;
+use base::{Amount, BudgetId, Feature, Mono, WindowId};
 use edge_core::limits::{Cost, Limiter};
 use runtime::Lock;
-use wire::catalog::Limits;
+use wire::catalog::{Budget, Limits};
+use wire::ledger::Charge;
 use wire::limits::LimitScope;
 
 use super::{BudgetError, Budgets};
 use crate::limits::queue::LimitQueue;
-use crate::limits::{LimitLevel, LimitPermits, LimitRequest};
+use crate::limits::{LimitLevel, LimitPermits, LimitRefusal, LimitRequest};
 use crate::snapshot::SharedLimiter;
 
-/// The limiters of the rates that were needed in an outage.
+/// The limiters of the rates.
 #[derive(Debug, Default)]
 pub(super) struct ProviderRates {
     queue: OnceLock<LimitQueue>,
-    limiters: Lock<BTreeMap<BudgetId, SharedLimiter>>,
+    limiters: ArcSwap<BTreeMap<BudgetId, SharedLimiter>>,
 }
 
 /// A call's part of one rate. Dropped unsettled, it counts nothing.
@@ -30,22 +32,33 @@ pub(super) struct RatePermit {
     pub(super) budget: BudgetId,
     pub(super) amount: Amount,
     permits: LimitPermits,
+    is_reported: bool,
 }
 
 impl ProviderRates {
-    /// A rate of requests is also counted as tokens, since a hold gives only an amount.
-    fn limiter(&self, budget: BudgetId, per_minute: Amount) -> SharedLimiter {
-        let scope = Some(LimitScope::Mesh).into();
-        let limits = Limits { tokens_per_min: Some(per_minute.0), scope, ..Limits::default() };
-        let mut limiters = self.limiters.lock();
-        if let Some(known) = limiters.get(&budget).filter(|known| *known.lock().limits() == limits) {
-            return Arc::clone(known);
+    /// Follows a change of the budgets. A rate of requests is also counted as tokens, since a hold gives only an amount.
+    pub(super) fn update(&self, changed: &[&Budget], is_removed: impl Fn(BudgetId) -> bool, now: Mono) {
+        let old = self.limiters.load();
+        let mut limiters = BTreeMap::clone(&old);
+        limiters.retain(|budget, _limiter| !is_removed(*budget));
+        for budget in changed.iter().filter(|budget| budget.is_provider_rate()) {
+            let scope = Some(LimitScope::Mesh).into();
+            let limits = Limits { tokens_per_min: Some(budget.limit.0), scope, ..Limits::default() };
+            let limiter = old.get(&budget.id).cloned().unwrap_or_else(|| {
+                let mut limiter = Limiter::new(limits);
+                limiter.subject = Some(format!("account/{}", budget.id).into());
+                Arc::new(Lock::new(limiter))
+            });
+            limiter.lock().set_limits(limits, now);
+            limiters.insert(budget.id, limiter);
         }
-        let mut limiter = Limiter::new(limits);
-        limiter.subject = Some(format!("account/{budget}").into());
-        let limiter = Arc::new(Lock::new(limiter));
-        limiters.insert(budget, Arc::clone(&limiter));
-        limiter
+        self.limiters.store(Arc::new(limiters));
+    }
+
+    /// Whether one of the budgets is a rate of a provider's account.
+    pub(super) fn has_any(&self, mut budgets: impl Iterator<Item = BudgetId>) -> bool {
+        let limiters = self.limiters.load();
+        budgets.any(|budget| limiters.contains_key(&budget))
     }
 }
 
@@ -55,43 +68,52 @@ impl Budgets {
         self.shared.rates.queue.get_or_init(|| queue.clone());
     }
 
-    /// Takes the amounts of all providers' rates from their limiters, and removes them from `amounts`.
+    /// Takes the amounts of providers' rates from their limiters.
     pub(super) async fn take_rates(
         &self,
-        amounts: &mut Vec<(BudgetId, Amount)>,
+        amounts: &[(BudgetId, Amount)],
     ) -> Result<Vec<RatePermit>, BudgetError> {
         let mut taken = Vec::new();
-        for &(budget, amount) in &*amounts {
-            let Some(limit) = self.provider_rate(budget) else { continue };
+        for &(budget, amount) in amounts {
+            let Some(limiter) = self.shared.rates.limiters.load().get(&budget).cloned() else { continue };
             let queue = self.shared.rates.queue.get().ok_or(BudgetError::Unavailable { budget })?;
             let request = LimitRequest {
                 level: LimitLevel::Model,
-                limiter: self.shared.rates.limiter(budget, limit),
+                limiter,
                 cost: Cost { is_new_call: true, stream: false, tokens: amount.0 },
             };
-            let exceeded = |_refusal| BudgetError::Exceeded { budget, limit, spent: limit, waited: false };
+            let exceeded = |refusal: Box<LimitRefusal>| {
+                let until = refusal.refused.until().unwrap_or(Mono::ZERO);
+                BudgetError::RateExceeded {
+                    budget,
+                    retry_after: (until != Mono::FAR).then(|| until.since(self.shared.host.now())),
+                }
+            };
             let (mut permits, mut status) =
                 LimitPermits::acquire(queue, &[request], self.shared.host.now()).map_err(exceeded)?;
             permits.confirm(&mut status).await.map_err(exceeded)?;
-            taken.push(RatePermit { budget, amount, permits });
+            taken.push(RatePermit { budget, amount, permits, is_reported: self.shares_rates() });
         }
-        amounts.retain(|(budget, _amount)| taken.iter().all(|permit| permit.budget != *budget));
         Ok(taken)
     }
 
-    /// The limit per minute, if the budget is a rate of a provider's account.
-    pub(super) fn provider_rate(&self, budget: BudgetId) -> Option<Amount> {
-        self.shared.state.lock().wallet.provider_rate(budget)
+    pub(super) fn shares_rates(&self) -> bool {
+        self.shared.host.formats().supports(Feature::SharedAccountRates)
     }
 }
 
-/// Settles and removes the permits whose budgets have an `actual` cost.
-pub(super) fn settle(rates: &mut Vec<RatePermit>, actual: &[(BudgetId, Amount)]) {
+/// Settles and removes the permits whose budgets have an `actual` cost. Returns the charges that report it.
+pub(super) fn settle(rates: &mut Vec<RatePermit>, actual: &[(BudgetId, Amount)]) -> Vec<Charge> {
+    let mut charges = Vec::new();
     rates.retain_mut(|rate| {
-        let Some((_budget, cost)) = actual.iter().find(|(budget, _cost)| *budget == rate.budget) else {
+        let Some(&(budget, cost)) = actual.iter().find(|(budget, _cost)| *budget == rate.budget) else {
             return true;
         };
         rate.permits.settle(cost.0);
+        if rate.is_reported && cost > Amount::ZERO {
+            charges.push(Charge { budget, window: WindowId::OPEN, amount: Amount::ZERO, overrun: cost });
+        }
         false
     });
+    charges
 }

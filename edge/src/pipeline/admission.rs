@@ -7,6 +7,7 @@
 //! Everything acquired is a guard that is released on drop. Edges share limits among themselves, without central.
 //! Budgets come last, because credit that is held cannot be spent by other requests.
 
+mod fitting;
 pub(crate) mod headers;
 mod leases;
 mod preview;
@@ -40,6 +41,7 @@ use crate::pipeline::routing::downgrade::DowngradeKinds;
 use crate::pipeline::routing::filters::ExclusionReason;
 use crate::snapshot::SharedLimiter;
 use crate::snapshot::budgets::PayingBudget;
+use fitting::Fitting;
 use leases::LeaseTrace;
 pub(crate) use service::Admission;
 use shortfall::{LoweredCap, Shortfall};
@@ -79,7 +81,9 @@ impl AdmissionError {
             }
             Self::Budget(why, Some((budget, _most))) => {
                 let what = match why {
-                    BudgetError::Exceeded { .. } | BudgetError::ThresholdReached { .. } => "budget",
+                    BudgetError::Exceeded { .. }
+                    | BudgetError::RateExceeded { .. }
+                    | BudgetError::ThresholdReached { .. } => "budget",
                     BudgetError::Busy { .. } | BudgetError::QueueFull { .. } => "queue",
                     BudgetError::Unavailable { .. }
                     | BudgetError::DiskSlow { .. }
@@ -113,6 +117,8 @@ pub(crate) struct AdmissionPermit {
     pub(crate) notices: Vec<HeaderValue>,
     /// The output cap, if it was lowered to fit a budget.
     pub(crate) lowered_cap: Option<LoweredCap>,
+    /// Set if the model's count of the input is kept for the next turn.
+    pub(crate) conversation: Option<Arc<crate::pipeline::convert::refine::Conversation>>,
     pub(crate) downgrade: DowngradeKinds,
     /// The client's tightest rate limits at the time of admission.
     pub(crate) rate_limits: RateLimitStatus,
@@ -165,6 +171,9 @@ impl AdmissionPermit {
         let Some(hold) = self.hold.as_mut().filter(|_| reached.refused.is_none()) else { return false };
         call.disable_features(&reached.downgrade.disabled_features);
         route.apply_downgrade(call, &reached.downgrade);
+        let capacity = |account| admission.budgets.capacity(account, admission.node.host.now());
+        let fitted = Box::pin(Fitting { admission, caller, capacity }.fit(call, route, &mut reached)).await;
+        self.lowered_cap = fitted.or_else(|| self.lowered_cap.take().filter(|lowered| lowered.is_downgrade));
         let amounts = route.hold_amounts();
         (self.hold_amounts, self.payers) = Default::default();
         let is_held = hold.exchange(&amounts).await;
@@ -229,6 +238,7 @@ async fn acquire(
         payers,
         notices,
         lowered_cap,
+        conversation: call.refinement().and_then(|refinement| refinement.conversation.clone()),
         downgrade: route.downgrade,
         rate_limits,
         caller_limits,
@@ -385,6 +395,9 @@ async fn hold_budgets(
     let budgets = &admission.budgets;
     let principal = request.caller.principal();
     let mut shortfall = Shortfall::new(now);
+    let capacity = |account| preview::capacity(admission, arrival, account);
+    let fitting = Fitting { admission, caller: &request.caller, capacity };
+    let mut was_refused = false;
     loop {
         let mut reached = thresholds::evaluate(call, route.payers(), principal, budgets);
         if let Some(refused) = reached.refused {
@@ -402,7 +415,12 @@ async fn hold_budgets(
         }
         call.disable_features(&reached.downgrade.disabled_features);
         route.apply_downgrade(call, &reached.downgrade);
-        let amounts = route.hold_amounts();
+        let mut amounts = route.hold_amounts();
+        let mut fitted = None;
+        if was_refused || arrival.is_dry_run() || fitting::may_be_short(admission, route, &amounts) {
+            fitted = Box::pin(fitting.fit(call, route, &mut reached)).await;
+            amounts = route.hold_amounts();
+        }
         let queue = shortfall.queue_timeout(call, route, now);
         let leases = LeaseTrace::begin(admission, request, route);
         let held = if arrival.is_dry_run() {
@@ -412,9 +430,18 @@ async fn hold_budgets(
             budgets.hold_queued(arrival.request, identity, &amounts, queue).await.map(Some)
         };
         leases.end(held.as_ref().map(|_| reached.notices.as_slice()).map_err(|refusal| *refusal));
-        let capacity = |account| preview::capacity(admission, arrival, account);
+        // The first refusal may bring the budget's balance.
+        let is_first_refusal = !std::mem::replace(&mut was_refused, true);
+        if is_first_refusal
+            && matches!(held, Err(BudgetError::Exceeded { .. } | BudgetError::Unavailable { .. }))
+        {
+            Box::pin(fitting.fit(call, route, &mut reached)).await;
+            if route.hold_amounts() != amounts {
+                continue;
+            }
+        }
         match held {
-            Ok(hold) => return Ok((hold, amounts, reached.notices, shortfall.lowered)),
+            Ok(hold) => return Ok((hold, amounts, reached.notices, fitted.or(shortfall.lowered))),
             Err(refusal) if budget(&refusal).is_some_and(|id| route.exclude_budget(id)) => {}
             Err(BudgetError::Exceeded { budget, .. }) if route.economize(budget) => {}
             Err(BudgetError::Exceeded { budget, limit, spent, .. })
@@ -470,6 +497,7 @@ const fn budget(refusal: &BudgetError) -> Option<BudgetId> {
     match refusal {
         BudgetError::Exceeded { budget, .. }
         | BudgetError::ThresholdReached { budget, .. }
+        | BudgetError::RateExceeded { budget, .. }
         | BudgetError::Unavailable { budget }
         | BudgetError::Busy { budget }
         | BudgetError::QueueFull { budget }

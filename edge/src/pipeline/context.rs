@@ -33,6 +33,7 @@ pub(crate) struct NodeContext {
     pub(crate) rng: Rng,
     pub(crate) masking_keys: MaskingKeys,
     pub(crate) fingerprints: FingerprintSecret,
+    pub(crate) server_contexts: std::sync::Arc<crate::tokenize::ServerContexts>,
     /// Memory budget for request bodies.
     pub(crate) body_memory: MemoryBudget,
     pub(crate) stall_monitor: StallMonitor,

@@ -19,8 +19,8 @@ pub(crate) mod mcp;
 mod media;
 pub(crate) mod parameters;
 pub(crate) mod probe;
-mod provider_tools;
 mod recording;
+pub(crate) mod refine;
 pub(crate) mod repair;
 pub(crate) mod response;
 pub(crate) mod rule;
@@ -107,13 +107,16 @@ pub(crate) struct ParsedCall {
     nonce: Option<u64>,
     scanned: ScannedRequest,
     input_tokens: InputTokens,
+    refinement: Option<Box<refine::Refinement>>,
+    /// The contexts that the servers of its models list.
+    server_contexts: Vec<(base::ModelName, Tokens)>,
     /// Set if one model can be sent `previous_response_id` instead of the history.
     continuation: Option<Box<Continuation>>,
     /// Features that the call uses but that are disabled.
     disabled_features: BTreeSet<CallFeature>,
     /// See [`Arrival::native_responses`].
     native_responses: bool,
-    content: OnceLock<content::ContentKinds>,
+    content: OnceLock<dialect::view::ContentKinds>,
     /// Whether providers' tools that the caller may not use were removed.
     has_lost_tools: bool,
     /// Whether the models of the call's route belong to several signature families.
@@ -218,6 +221,8 @@ impl ParsedCall {
             index_memory: None,
             nonce: None,
             input_tokens: InputTokens::default(),
+            refinement: None,
+            server_contexts: Vec::new(),
             continuation: None,
             disabled_features: BTreeSet::new(),
             native_responses: false,
@@ -401,8 +406,20 @@ impl ParsedCall {
         let is_opaque =
             is_passthrough && self.foreign.as_deref().is_some_and(ForeignCall::has_opaque_content);
         let input = if is_opaque { input.and(Err("content part")) } else { input };
+        let refined = self.refinement().and_then(|refinement| refinement.input(self.operation, model));
         CallSize {
-            input: input.ok().map(|input| input.saturating_add(self.stored_tokens(model))),
+            budget_cap: None,
+            max_tool_uses: self.refinement().and_then(|refinement| refinement.max_tool_uses),
+            server_context: self
+                .server_contexts
+                .iter()
+                .find(|(name, _context)| *name == model.name)
+                .map(|listed| listed.1),
+            input: input
+                .into_iter()
+                .chain(refined)
+                .min()
+                .map(|input| input.saturating_add(self.stored_tokens(model))),
             unbounded: input.err(),
             likely,
             // A model's configured sizes for audio and files are upper bounds, not estimates.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use base::Feature;
 use bytes::Bytes;
 use dialect::ClientApi;
+use dialect::view::ids::RequestIds;
 use json::IndexedJson;
 use runtime::Host;
 use wire::call::BackgroundMode;
@@ -32,7 +33,6 @@ use crate::pipeline::store::ResponseStore;
 use crate::pipeline::upload::body::hold_copy;
 use crate::rejection::Rejection;
 use expand::Expansion;
-use ownership::RequestIds;
 pub(crate) use record::ResponseRecorder;
 
 /// The references of one request.
@@ -129,9 +129,9 @@ pub(crate) async fn check_event(
     if ids.is_empty() {
         return Ok(());
     }
-    let granted = Box::pin(ids.check(store, caller, call)).await?;
+    let granted = Box::pin(ownership::check(&ids, store, caller, call)).await?;
     let is_granted = |id: &str| caller.storage().is_some_and(|storage| storage.is_granted(id, model));
-    granted.iter().find(|id| !is_granted(id)).map_or(Ok(()), |id| Err(ids.refusal(store, id)))
+    granted.iter().find(|id| !is_granted(id)).map_or(Ok(()), |id| Err(ownership::refusal(&ids, store, id)))
 }
 
 impl References {
@@ -206,7 +206,7 @@ impl References {
         if expansion.is_none() && ids.is_empty() {
             return Ok(None);
         }
-        let granted = Box::pin(ids.check(store, caller, call)).await?;
+        let granted = Box::pin(ownership::check(&ids, store, caller, call)).await?;
         let residency = expansion.as_ref().map_or_else(Residency::default, |one| one.residency.clone());
         caller.restrict(&residency, granted);
         Ok(ResponseRecorder::new(store, caller, call.form().api, ids, expansion))

@@ -37,8 +37,7 @@ use peers::PeerEdges;
 use quota::LookupQuota;
 use table::{RecordTable, TableLimits};
 
-/// Longer ids are not looked up or stored. OpenAI's have at most 64 bytes; some proxies' have several hundred.
-pub(super) const MAX_ID_BYTES: usize = 1_024;
+pub(super) use dialect::view::ids::MAX_ID_BYTES;
 
 /// Bytes of the records of provider ids, in total and per tenant. They have their own limits, so that prompts do not
 /// evict them.

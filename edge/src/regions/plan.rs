@@ -90,7 +90,9 @@ impl RegionSteering {
     ) {
         let now = self.host.now();
         self.plan.send_if_modified(|plan| {
-            let is_new = plan.schedule.install(table.clone(), age, now);
+            // The servers' contexts change without a new table.
+            let is_new = plan.schedule.install(table.clone(), age, now)
+                || (table.stamp == plan.schedule.table().stamp && notice.contexts != plan.notice.contexts);
             if is_new {
                 plan.notice = Arc::clone(notice);
             }

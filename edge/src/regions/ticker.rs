@@ -46,6 +46,7 @@ pub(crate) struct LocalEdge {
     pub(crate) view: LinkView,
     /// Source of the load of this region's replicas.
     pub(crate) egress: Egress,
+    pub(crate) server_contexts: Arc<crate::tokenize::ServerContexts>,
     /// Signalled when the edge stops accepting requests.
     pub(crate) draining: StopToken,
     /// The result of [`dns_coordinates`].
@@ -484,6 +485,11 @@ impl RegionTicker {
             traffic: Some(self.regions.traffic.take_report(now.since(self.last_digest))).into(),
             coordinates: self.edge.coordinates.clone().into(),
             problems: problems.into(),
+            contexts: self
+                .edge
+                .server_contexts
+                .update(snapshot.catalog(), &routers.notice.contexts, now)
+                .into(),
             discovered: discovered.into(),
             bucket: self.regions.bucket.lock().clone().map(Box::new).into(),
         }

@@ -45,6 +45,48 @@ async fn of_a_conversation_only_new_and_short_texts_are_counted_and_a_short_turn
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
+    /// The charge is the tokenizer's count of the whole prompt in a chat template that prints its tools with indentation.
+    #[test]
+    fn no_bound_on_text_is_below_the_count_of_a_real_tokenizer(
+        turns in prop::collection::vec(
+            ("user|assistant|tool", r"([a-z]{1,9} ){0,300}|([0-9],){0,2000}|\PC{0,600}|[\x00-\x1f]{0,600}"),
+            2..12,
+        ),
+        name in "o200k_base|cl100k_base",
+    ) {
+        use dialect::measure::MeasuredRequest;
+        use dialect::view::prefix::{PrefixSink, Remainder, write_prefixes};
+        use serde_json::json;
+
+        struct Remainders(Vec<Remainder>);
+        impl PrefixSink for Remainders {
+            fn write(&mut self, _bytes: &[u8]) {}
+            fn end_turn(&mut self, remainder: Remainder) {
+                self.0.push(remainder);
+            }
+        }
+
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let (_entered, counting) = (runtime.enter(), TokenCounter::new());
+        let tools = json!([{"type": "function", "function": {"name": "f", "parameters": {"enum": Vec::from_iter(0..50)}}}]);
+        let charge = |length: usize| {
+            let prompt: String = turns[..length].iter().map(|(role, text)| format!("<|start|>{role}\n{text}<|end|>\n")).collect();
+            Tokenizer::from_name(&name).unwrap().count(&format!("{tools:#}\n{prompt}")).unwrap()
+        };
+        let messages: Vec<_> = turns.iter().map(|(role, text)| json!({"role": role, "content": text})).collect();
+        let body = json!({"model": "m", "tools": tools, "messages": messages}).to_string();
+        let input = CallInput { counts_results: true, ..input(&counting, Operation::Chat, &body, &name) };
+        let size = openai::scan_chat(&input.json).unwrap().facts;
+        let counted = counting.0.count_input(&input, false).unwrap().0.first_count().unwrap();
+        let mut remainders = Remainders(Vec::new());
+        write_prefixes(dialect::ClientApi::Openai, &input.json, &mut remainders);
+        let known = turns.len() / 2;
+        let rest = MeasuredRequest::of_remainder(dialect::ClientApi::Openai, &input.json, &remainders.0[known - 1]).size;
+        let earlier = CountedInput { tokens: charge(known), ..CountedInput::default() };
+        let bounds = [size.text_bound(CountedInput::default()), size.text_bound(counted), rest.text_bound(earlier)];
+        prop_assert!(bounds.into_iter().min() >= Some(charge(turns.len())), "{:?}", bounds);
+    }
+
     #[test]
     fn reuse_changes_no_count(
         texts in prop::collection::vec(r"([a-z]{1,9} |\\n|\\u00e9|数了){0,60}(\\ud800)?", 4),

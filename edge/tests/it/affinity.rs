@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use base::Tokens;
+use dialect::view::{describe_prompt, tenant_seed};
 use json::IndexedJson;
 use runtime::Host;
-use upstream::{AffinityId, describe_prompt, tenant_seed};
+use upstream::AffinityId;
 
 use super::caller::Transport;
 use super::server::{Behaviour, MockServer};

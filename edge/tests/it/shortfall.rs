@@ -24,14 +24,19 @@ async fn five_dollars_serve_twenty_calls_at_once_with_their_full_cap() {
 }
 
 #[tokio::test]
-async fn calls_that_queue_for_long_or_may_not_queue_share_the_budget_with_lower_caps() {
+async fn calls_share_a_short_budget_with_lower_caps() {
     for policy in [WhenShort::Auto, WhenShort::LowerCap] {
-        // The first five calls hold all but 50 cents until a call with a lowered cap has started too.
+        // Under `lower_cap`, the first five calls hold all but 50 cents until a call with a lowered cap has started too.
         let (answers, caps) = burst(53 * DOLLAR / 10, policy, 6, |_waiting| true).await;
         assert!(answers.iter().all(|answer| answer.status == 200), "{policy:?}");
         let lowered = caps.iter().filter(|cap| **cap < 64_000).count();
         assert_eq!(answers.iter().filter_map(notice).count(), lowered);
-        assert!(lowered > 0 && caps[..5] == [64_000; 5] && caps.iter().all(|cap| *cap >= 4_096), "{caps:?}");
+        let (whole, least) = if policy == WhenShort::Auto { (0, 16_384) } else { (5, 4_096) };
+        assert!(lowered > 0 && caps[..whole].iter().all(|cap| *cap == 64_000), "{caps:?}");
+        assert!(
+            caps[..6].iter().all(|cap| *cap >= least) && caps.iter().all(|cap| *cap >= 4_096),
+            "{caps:?}"
+        );
     }
 }
 
@@ -58,15 +63,12 @@ async fn a_lowered_cap_fits_beside_the_holds_in_flight() {
 #[tokio::test]
 async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
     let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
-    let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Auto).await;
+    let (world, _central) = world(&server, DOLLAR / 5, WhenShort::Auto).await;
     let answer = world.caller().chat(CHAT).await;
-    assert_eq!(
-        (answer.status.as_u16(), notice(&answer)),
-        (200, Some("all; did=lower_cap; output_cap=16666"))
-    );
-    assert_eq!(server.requests()[0]["max_tokens"], 16_666);
+    assert_eq!((answer.status.as_u16(), notice(&answer)), (200, Some("all; did=lower_cap; output_cap=6666")));
+    assert_eq!(server.requests()[0]["max_tokens"], 6_666);
     let record = world.records(1).await.remove(0);
-    assert_eq!(record["lowered_output_cap"], 16_666);
+    assert_eq!(record["lowered_output_cap"], 6_666);
     assert_eq!(record["downgrade"], serde_json::json!(["output_cap"]));
 }
 
@@ -88,6 +90,16 @@ async fn a_budget_that_only_queues_never_lowers_a_cap() {
     let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Queue).await;
     assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".to_owned()));
+}
+
+#[tokio::test]
+async fn the_cap_that_a_refusal_advises_is_admitted() {
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Queue).await;
+    let refusal = world.caller().chat(CHAT).await;
+    assert!(refusal.text().contains("send `max_tokens` of at most 33269."), "{refusal:?}");
+    let capped = r#"{"model":"tiny","max_tokens":33269,"messages":[{"role":"user","content":"hi"}]}"#;
+    assert_eq!(world.caller().chat(capped).await.status, 200);
 }
 
 /// Sends twenty calls at once. The server responds once it has received `started` of them and the number of waiting

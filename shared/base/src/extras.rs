@@ -51,6 +51,17 @@ impl ChargeableExtras {
         }
     }
 
+    /// These extras with at most `most` uses of each hosted tool.
+    #[must_use]
+    pub fn limited(self, most: u32) -> Self {
+        Self {
+            web_searches: self.web_searches.min(most),
+            tools: self.tools.limited(most),
+            tool_rounds: self.tool_rounds.min(most),
+            ..self
+        }
+    }
+
     /// The number of times the model may write up to its output cap, given the maximum `input` of one pass.
     #[must_use]
     pub fn output_passes(&self, input: Option<Tokens>) -> u64 {
@@ -71,7 +82,9 @@ impl ChargeableExtras {
         is_bounded.then(|| if self.rounds() == 0 { Tokens(0) } else { Self::MAX_RESULT_TOKENS })
     }
 
-    fn rounds(&self) -> u32 {
+    /// The most times that hosted tools make the model read again.
+    #[must_use]
+    pub fn rounds(&self) -> u32 {
         let searches = if self.unreported { 0 } else { self.web_searches };
         let rounds = [searches, self.unlimited_searches.min(1), self.tools.rounds(), self.tool_rounds];
         rounds.into_iter().fold(0, u32::saturating_add).min(Self::MAX_TOOL_ROUNDS)

@@ -134,6 +134,8 @@ features! {
     DetailedPrices = 4,
     /// Routes, groups and budgets name a wildcard's models without a copy, and a wildcard keeps the names that it serves.
     WildcardReferences = 4,
+    /// The rates of a provider's account are shared limits, whose use the ledger only records.
+    SharedAccountRates = 4,
 }
 
 impl Feature {

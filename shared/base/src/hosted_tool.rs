@@ -187,6 +187,14 @@ impl OfferedTools {
         self
     }
 
+    /// These tools with at most `most` uses each.
+    pub(crate) fn limited(mut self, most: u32) -> Self {
+        for (tool, uses) in self.max_uses.used() {
+            self.max_uses.set(tool, u32::from(uses).min(most).into());
+        }
+        self
+    }
+
     /// The maximum number of results.
     pub(crate) fn rounds(&self) -> u32 {
         self.max_uses.used().map(|(_tool, uses)| u32::from(uses)).sum()

@@ -24,6 +24,7 @@ mod mapped;
 pub mod measure;
 mod ollama;
 pub mod openai;
+pub mod output_cap;
 mod overrides;
 mod passthrough;
 pub mod prefill;
@@ -36,6 +37,7 @@ mod table;
 mod target;
 mod usage;
 pub mod vectors;
+pub mod view;
 pub mod wav;
 
 pub use adapter::{ApiAdapter, StreamTranscoder};

@@ -1,13 +1,8 @@
-//! Measures a request of Anthropic's, Gemini's or the Responses API from its index, without parsing it into a call.
+//! Measures a request from its [view](crate::view), without parsing it into a call.
 //!
 //! The measurements bound the input at a model of any API. Every byte counts unless it is recognized as media, so an
-//! unknown field cannot lower a bound. Nothing is validated: the upstream or the conversion rejects a bad request.
+//! unknown field cannot lower a bound.
 
-mod gemini;
-mod messages;
-mod responses;
-
-use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -17,11 +12,12 @@ use json::index::Value;
 use crate::ClientApi;
 use crate::canon::{ChatRole, Effort, ReasoningConfig, WebSearch};
 use crate::openai::chat::effort_for_budget;
-use crate::openai::chat::read::options::thinking;
 use crate::openai::{InputSize, InputText, InputTexts, UsedFeatures};
+use crate::view::prefix::Remainder;
+use crate::view::{self, MediaType, PartKind};
 
-/// Upper bound on the description and schema that stand for a tool which an API defines.
-const DEFINED_TOOL_BYTES: usize = 2_048;
+/// Base64 characters per token of typical text.
+const ENCODED_BYTES_PER_TOKEN: usize = 5;
 
 /// The properties of a request that bound its input and select its models.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +36,17 @@ pub struct MeasuredRequest {
     pub searches: Option<u32>,
     /// The texts that tokenizers count or estimate.
     pub texts: Arc<TextSpans>,
+    pub media: Vec<MediaPart>,
+    /// Whether a part is of no known type.
+    pub has_unknown: bool,
+}
+
+/// An image, a recording or a file in a request.
+#[derive(Clone, Debug)]
+pub struct MediaPart {
+    pub kind: MediaType,
+    /// The position of the JSON string with its base64 or data URL; `None` if the request has only an address or an id.
+    pub data: Option<Range<usize>>,
 }
 
 /// The positions of a request's texts in its body.
@@ -52,20 +59,26 @@ pub struct TextSpans {
 }
 
 impl MeasuredRequest {
-    /// Measures a chat, token count or embeddings request. A chat completion is measured by its scan instead.
+    /// Measures a chat, token count or embeddings request.
     #[must_use]
     pub fn of(api: ClientApi, json: &IndexedJson) -> Self {
-        let body = json.root().unwrap_or(Value::ABSENT);
-        let mut walk =
-            RequestWalk { api, found: Self::default(), texts: TextSpans::default(), last_role: None };
-        walk.found.size.bytes = json.body().len();
-        match api {
-            ClientApi::Anthropic => messages::measure(&mut walk, body),
-            ClientApi::Gemini => gemini::measure(&mut walk, body),
-            ClientApi::Responses => responses::measure(&mut walk, body),
-            ClientApi::Openai => walk.found.size.unbounded = Some("messages"),
-        }
-        let RequestWalk { mut found, texts, .. } = walk;
+        let bytes = json.body().len();
+        Self::of_remainder(api, json, &Remainder { turns: 0..bytes, bytes })
+    }
+
+    /// Measures what follows a prefix of the conversation.
+    #[must_use]
+    pub fn of_remainder(api: ClientApi, json: &IndexedJson, remainder: &Remainder) -> Self {
+        let mut measurement =
+            Measurement { api, found: Self::default(), texts: TextSpans::default(), last_role: None };
+        measurement.found.size.bytes = remainder.bytes;
+        view::visit(api, json, |kind, value: Value<'_>| {
+            measurement.found.size.tools |= matches!(kind, PartKind::Tool(_));
+            if value.is_absent() || remainder.turns.contains(&value.span().start) {
+                measurement.add(kind, value);
+            }
+        });
+        let Measurement { mut found, texts, .. } = measurement;
         found.size.bytes = found.size.bytes.saturating_sub(found.reasoning_bytes + found.picture_bytes);
         Self { texts: Arc::new(texts), ..found }
     }
@@ -98,8 +111,8 @@ impl TextSpans {
     }
 }
 
-/// A measurement in progress. A missing or null member is [`Value::ABSENT`].
-struct RequestWalk {
+/// A measurement in progress.
+struct Measurement {
     api: ClientApi,
     found: MeasuredRequest,
     texts: TextSpans,
@@ -107,28 +120,34 @@ struct RequestWalk {
     last_role: Option<ChatRole>,
 }
 
-impl RequestWalk {
-    /// The values of an object's members. A member in two spellings leaves the request without a bound.
-    #[inline(always)]
-    fn pick<'v, const N: usize>(&mut self, object: Value<'v>, names: [&str; N]) -> [Value<'v>; N] {
-        let mut values = [Value::ABSENT; N];
-        for (key, value) in object.members() {
-            let position =
-                names.iter().position(|name| *name == key).or_else(|| self.respelled(&names, &key));
-            if let Some(slot) = position.and_then(|at| values.get_mut(at))
-                && !value.is_null()
-                && !std::mem::replace(slot, value).is_absent()
-            {
-                self.found.size.unbounded = Some("content part");
+impl Measurement {
+    fn add(&mut self, kind: PartKind<'_>, value: Value<'_>) {
+        let found = &mut self.found;
+        found.size.add(kind, value);
+        match kind {
+            PartKind::Message(role) => self.add_message(role),
+            PartKind::Text(author) => self.add_text(value, author),
+            PartKind::EncodedText => {
+                self.texts.encoded_tokens += value.span().len() / ENCODED_BYTES_PER_TOKEN;
             }
+            PartKind::Structured | PartKind::Tool(_) => self.add_templated(value),
+            // Without its quotes or brackets.
+            PartKind::Reasoning => found.reasoning_bytes += value.span().len().saturating_sub(2),
+            PartKind::Media(kind, data) => {
+                let has_scheme = data.bytes().iter().take(8).any(|byte| *byte == b':');
+                let is_inline = data.is_string() && (!has_scheme || data.bytes().starts_with(b"\"data:"));
+                found.media.push(MediaPart { kind, data: is_inline.then(|| data.span()) });
+            }
+            PartKind::Search => {
+                let limit = value.raw().parse::<u32>().ok().filter(|limit| *limit > 0);
+                found.searches = Some(limit.unwrap_or(WebSearch::DEFAULT_MAX_USES));
+            }
+            PartKind::Thinking(config) => found.thinking = found.thinking.or(config),
+            PartKind::ProviderContent => self.add_opaque(value),
+            PartKind::ProviderState => found.is_opaque = true,
+            PartKind::Unknown | PartKind::Malformed(_) => found.has_unknown = true,
+            PartKind::CacheMark => {}
         }
-        values
-    }
-
-    /// The index of the name that `key` spells in another case, if the API allows that.
-    fn respelled(&self, names: &[&str], key: &str) -> Option<usize> {
-        (self.api == ClientApi::Gemini)
-            .then(|| names.iter().position(|name| letters(name).eq(letters(key))))?
     }
 
     /// Counts a message. Consecutive items of the model are one message, and so is the leading system content.
@@ -162,32 +181,6 @@ impl RequestWalk {
         }
     }
 
-    /// Adds values of earlier reasoning, without their quotes or brackets.
-    fn add_reasoning(&mut self, values: &[Value<'_>]) {
-        let bytes: usize = values.iter().map(|value| value.span().len().saturating_sub(2)).sum();
-        self.found.reasoning_bytes += bytes;
-    }
-
-    fn add_image(&mut self, data: Value<'_>) {
-        self.found.size.images += 1;
-        self.found.size.media_bytes += data.span().len();
-    }
-
-    fn add_file(&mut self, data: Value<'_>) {
-        self.found.size.files += 1;
-        self.found.size.media_bytes += data.span().len();
-    }
-
-    fn add_tool(&mut self, tool: Value<'_>) {
-        self.found.size.tools = true;
-        self.add_templated(tool);
-    }
-
-    fn add_search(&mut self, limit: Value<'_>) {
-        let limit = limit.raw().parse::<u32>().ok().filter(|limit| *limit > 0);
-        self.found.searches = Some(limit.unwrap_or(WebSearch::DEFAULT_MAX_USES));
-    }
-
     /// Adds provider-specific content, of which a model of another API gets at most the text.
     fn add_opaque(&mut self, part: Value<'_>) {
         self.found.is_opaque = true;
@@ -198,37 +191,6 @@ impl RequestWalk {
             }
         });
     }
-}
-
-/// Visits the elements of an array. Any other value is a list of one.
-fn for_each_item<'a>(list: Value<'a>, mut visit: impl FnMut(Value<'a>)) {
-    if list.is_array() {
-        list.elements().for_each(visit);
-    } else if !list.is_absent() {
-        visit(list);
-    }
-}
-
-/// The text of a JSON string; empty for any other value.
-fn word(value: Value<'_>) -> Cow<'_, str> {
-    value.string().unwrap_or_default()
-}
-
-/// A name without the differences between camel case and snake case.
-fn letters(name: &str) -> impl Iterator<Item = u8> {
-    name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
-}
-
-fn parse_role(value: Value<'_>) -> ChatRole {
-    match &*word(value) {
-        "assistant" | "model" => ChatRole::Assistant,
-        "system" | "developer" => ChatRole::System,
-        _user => ChatRole::User,
-    }
-}
-
-fn parse_effort(value: Value<'_>) -> Option<ReasoningConfig> {
-    if value.is_absent() { None } else { thinking("", &word(value).to_ascii_lowercase()).ok() }
 }
 
 #[cfg(test)]

@@ -55,6 +55,8 @@ pub struct DestinationModel<'a> {
     /// Whether the client's bytes are passed through. A converted request carries none of these fields except the
     /// service tier.
     pub passthrough: bool,
+    /// The limit that a budget puts on the uses of hosted tools.
+    pub max_tool_uses: Option<u32>,
 }
 
 /// One field found in a request that can change its price, model or output cap.
@@ -165,6 +167,7 @@ impl PricedFields {
     ) -> Result<Option<Bytes>, ConversionError> {
         let mut rewrite = BodyRewrite::default();
         for field in &self.found {
+            let budget_limit = to.max_tool_uses.filter(|limit| field.can_limit_to(*limit, to.model.dialect));
             match (field.treatment(to), field.kind) {
                 (UnpricedAction::Refuse, _) => {
                     return Err(ConversionError::new(field.location.path(), REFUSED));
@@ -181,6 +184,13 @@ impl PricedFields {
                 }
                 (UnpricedAction::Allow, PricedFieldKind::AutoTier) if tier::must_pin(to) => {
                     rewrite.replace(&field.location, None);
+                }
+                (UnpricedAction::Allow, _) if budget_limit.is_some() => {
+                    if to.model.dialect == Dialect::Responses {
+                        rewrite.replace(&MAX_TOOL_CALLS, budget_limit.map(u64::from));
+                    } else {
+                        rewrite.limit(&field.location, budget_limit.unwrap_or_default());
+                    }
                 }
                 (UnpricedAction::Allow, PricedFieldKind::Search(None) | PricedFieldKind::Tool(_, None))
                     if field.has_fee(to.price) =>
@@ -263,6 +273,22 @@ impl PricedFields {
 impl PricedField {
     fn is_allowed(&self, model: &Model) -> bool {
         model.request.unpriced.action_for(self.policy) == UnpricedAction::Allow
+    }
+
+    /// Whether the field is a tool that may be used more often than `limit`, in an API that takes a limit for it.
+    fn can_limit_to(&self, limit: u32, dialect: Dialect) -> bool {
+        let uses = match (self.kind, dialect) {
+            (PricedFieldKind::Tool(HostedTool::CodeExecution, _), Dialect::Anthropic) => 0,
+            (
+                PricedFieldKind::Search(max) | PricedFieldKind::Tool(_, max),
+                Dialect::Anthropic | Dialect::Responses,
+            ) => max.unwrap_or(DEFAULT_MAX_USES),
+            (PricedFieldKind::UsuallyFreeTool(_, max), Dialect::Anthropic)
+            | (PricedFieldKind::FreeTool(max), Dialect::Responses) => max,
+            _unlimited => 0,
+        };
+        // A tool without a limit is recorded with the most rounds.
+        uses > limit || uses == base::ChargeableExtras::MAX_TOOL_ROUNDS
     }
 
     /// Whether the field is a tool that `price` names.

@@ -58,6 +58,7 @@ pub use pool::adapters::LoraAdapters;
 pub use pool::basic_check::{BasicCheck, GeneratedProbe};
 pub use pool::health::{HealthProbe, PoolLoad};
 pub use pool::provider::{KeyModelSummary, KeySummary, UpstreamKey};
+pub use pool::server::listed_context;
 pub use pool::siblings::{SharedPrefixes, SiblingUpdate};
 pub use pool::{Egress, EgressOptions, InstanceStatus, Upstream};
 pub use provider::provider_upstreams;

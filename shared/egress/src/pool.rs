@@ -11,7 +11,7 @@ mod multiplexed;
 pub(crate) mod pauses;
 pub(crate) mod provider;
 mod scrape;
-mod server;
+pub(crate) mod server;
 mod shares;
 pub(crate) mod siblings;
 pub(crate) mod silence;

@@ -116,6 +116,15 @@ impl SharedLimits {
         self.claims(request).map(|(node, claims)| Box::new(SharePermit::reserve(node, claims)))
     }
 
+    /// Before this node's first claim on a rate, raises its use to what refills in `full_in`.
+    pub fn restore(&self, request: &ShareRequest<'_>, kind: LimitKind, full_in: std::time::Duration) {
+        if let Some((node, mut claims)) = self.claims(request)
+            && let Some(claim) = claims.find(|claim| claim.id.kind == kind)
+        {
+            node.update(|state, now| state.sharing.restore(&claim, full_in, now));
+        }
+    }
+
     /// The use of the request's limits by all nodes, where this node knows it.
     #[must_use]
     pub fn statuses(&self, request: &ShareRequest<'_>, now: Mono) -> Vec<(LimitKind, LimitStatus)> {

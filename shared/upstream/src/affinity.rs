@@ -3,20 +3,16 @@
 //! One index serves every choice of a node: among replicas, regions, provider keys and a group's models. It is a
 //! set-associative cache of fixed size. A prompt has many entries, so the loss of one only shortens its match.
 
-mod builder;
 mod matches;
-mod request;
 
 use std::time::Duration;
 
 use base::{ModelName, Mono};
 use wire::prompt::{PrefixNote, PromptChain, chain_hash, chain_name};
 
-pub use builder::{ChainBuilder, Speaker};
 use matches::TargetMatch;
 pub(crate) use matches::weighted_draw;
 pub use matches::{AffinityRank, PrefixMatches};
-pub use request::{describe_prompt, tenant_seed};
 
 /// Entries per set, and so the most targets that are known for one prefix.
 const WAYS: usize = 8;

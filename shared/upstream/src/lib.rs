@@ -31,9 +31,7 @@ mod verdict;
 mod window;
 
 pub use activity::EngineActivity;
-pub use affinity::{
-    AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt, tenant_seed,
-};
+pub use affinity::{AffinityId, AffinityRank, PrefixIndex, PrefixMatches};
 pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
 pub use capacity::ReportCoverage;
 pub use check::{CheckOutcome, CheckTracker};

@@ -152,6 +152,11 @@ impl LimitSharing {
         }
     }
 
+    /// Sets the use that a new share reports. The coordinator adopts it if it knows of less.
+    pub fn restore(&mut self, claim: &Claim, full_in: Duration, now: Mono) {
+        self.update(claim, now, |share| share.restore(full_in, now));
+    }
+
     /// Returns the offered slots that no queued call has taken.
     pub fn end_offer(&mut self, id: &LimitId, now: Mono) {
         if let Some(share) = self.shares.get_mut(id) {

@@ -3,11 +3,15 @@
 //! The hashes are keyed per tenant and equal on all nodes. They do not resist collisions, so they may only decide where a
 //! call goes, never whether content is checked, charged or sent.
 
+mod builder;
+
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
 use crate::call::CallHead;
+
+pub use builder::{ChainBuilder, Speaker};
 
 /// The hash of a prompt's first `bytes` bytes of content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

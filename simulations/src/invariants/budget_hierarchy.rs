@@ -23,7 +23,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         }
         // `shadowed` checks the total of a shadow budget.
         let is_shadow = matches!(level.of, BudgetOwner::Shadow(_));
-        let is_settled = level.window != "minute" && !is_shadow && !is_rate_without_central(evidence, level);
+        let is_settled = level.window != "minute" && !is_shadow && !is_account_rate(level);
         if is_settled && exactly_once_billing::is_exact(evidence) {
             found.extend(differs(evidence, level));
         }
@@ -31,19 +31,17 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-/// Whether the budget is an account's rate, and all of central was off. Edges then share a bucket that starts full, and charge
-/// nothing.
-pub(super) fn is_rate_without_central(evidence: &Evidence, level: &BudgetSpec) -> bool {
-    let was_off = |node: &String| evidence.struck(node, &["crash", "power_off"]).next().is_some();
+/// Whether the budget is an account's rate. Edges share it as a bucket that starts full, and a crash charges it nothing.
+pub(super) fn is_account_rate(level: &BudgetSpec) -> bool {
     level.name.ends_with(".requests_per_min")
-        && evidence.facts.machines.keys().filter(|node| node.starts_with("central")).all(was_off)
 }
 
 /// The first span in which more was spent than the limit.
 fn exceeded(evidence: &Evidence, level: &BudgetSpec, span: Duration) -> Option<Violation> {
     let span = span.saturating_sub(span / 100);
-    let bursts = if is_rate_without_central(evidence, level) { level.limit + level.limit / 5 } else { 0 };
-    let most = u128::from(level.limit + bursts) + rows(evidence, level, |row| row.overrun.0);
+    let beyond =
+        if is_account_rate(level) { level.limit.into() } else { rows(evidence, level, |row| row.overrun.0) };
+    let most = u128::from(level.limit) + beyond;
     for paid in answered(evidence, level).into_values() {
         for (began, ..) in &paid {
             let within = paid.iter().filter(|(started, ended, _amount)| {

@@ -1,7 +1,7 @@
 //! All work that a provider did is charged to each of its strict budgets, whether or not a client got the response: the
 //! provider's total equals charges plus overhead. The `budget` invariant checks the limit.
 
-use super::budget_hierarchy::{is_rate_without_central, rows};
+use super::budget_hierarchy::{is_account_rate, rows};
 use super::{Violation, violation};
 use crate::evidence::Evidence;
 use crate::history::{ServedEnd, ServedRequest};
@@ -9,10 +9,7 @@ use crate::scenario::{BudgetOwner, BudgetSpec, BudgetUnit};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let levels = evidence.facts.levels.iter().filter(|level| !level.soft && evidence.ledger.is_some());
-    levels
-        .filter(|level| !is_rate_without_central(evidence, level))
-        .filter_map(|level| audit(evidence, level))
-        .collect()
+    levels.filter(|level| !is_account_rate(level)).filter_map(|level| audit(evidence, level)).collect()
 }
 
 fn audit(evidence: &Evidence, level: &BudgetSpec) -> Option<Violation> {

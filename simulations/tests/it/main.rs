@@ -16,6 +16,7 @@ mod leaving;
 mod mesh;
 mod nodes;
 mod restore;
+mod short_budgets;
 mod stranding;
 mod streams;
 mod upgrade;

@@ -63,8 +63,9 @@ def run_through(routes: Routes, cell: Cell, number: int, directory: Path) -> lis
             provider, model = target.configuration(f"{name}-{number}", url, service.credential)
             providers.append(provider)
             models.append(model)
+        key = routes.add_key(f"cell{number}")
         routes.add(route, providers, models, is_masked=cell.is_masked)
-        result = client.run(directory, edges[number % len(edges)], routes.key, route)
+        result = client.run(directory, edges[number % len(edges)], key, route)
     save_requests(directory, services)
 
     faults = list(checks.completion(result, script, services))
@@ -84,7 +85,8 @@ def run_through(routes: Routes, cell: Cell, number: int, directory: Path) -> lis
     for issuer, other in permutations(services, 2):
         faults += checks.isolation(issuer, other)
     receipts = routes.receipts(route, len(script.steps) + 1)
-    return [*faults, *checks.billing(receipts, list(zip(models, services, strict=True)))]
+    priced = [{"price": target.list_price, **model} for target, model in zip(targets, models, strict=True)]
+    return [*faults, *checks.billing(receipts, list(zip(priced, services, strict=True)))]
 
 
 def save_requests(directory: Path, services: list[Service]) -> None:

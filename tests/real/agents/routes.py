@@ -8,8 +8,7 @@ from harness.checks import wait_for
 from harness.mesh import Mesh
 from harness.web import Json
 
-# Under $20 Codex is refused: a request that offers web search reserves more than that.
-BUDGET_USD = 5000
+BUDGET_USD = 5
 
 
 class Routes:
@@ -17,14 +16,15 @@ class Routes:
         self.mesh = mesh
         self._applying = threading.Lock()
         self._route = pages.mesh_configuration("clients.md", "Coding agents")["routes"][0]
-        budget = {"name": "acme-month", "tenant": "acme", "unit": "usd", "window": "month", "limit": BUDGET_USD}
-        mesh.apply({"tenants": [{"name": "acme"}], "apps": [{"tenant": "acme", "name": "agents"}], "budgets": [budget]})
-        self.key = self.add_key("acme-agents")
+        mesh.apply({"tenants": [{"name": "acme"}], "apps": [{"tenant": "acme", "name": "agents"}]})
 
     def add_key(self, name: str) -> str:
-        """Returns the secret of a further key."""
+        """Returns the secret of a further key, which has a budget of its own."""
         secret = f"sk-{secrets.token_hex(16)}"
-        self.mesh.apply({"keys": [{"name": name, "tenant": "acme", "app": "agents", "secret": secret}]})
+        key = {"name": name, "tenant": "acme", "app": "agents", "secret": secret}
+        budget = {"name": name, "key": name, "unit": "usd", "window": "month", "limit": BUDGET_USD}
+        with self._applying:
+            self.mesh.apply({"keys": [key], "budgets": [budget]})
         return secret
 
     def guard(self) -> None:

@@ -31,6 +31,8 @@ class Target:
     has_thinking_budget: bool = False
     # Turns off the Responses API, as the guide describes.
     is_chat_only: bool = False
+    # Where set, the model has its built-in price, which must be this.
+    list_price: Json | None = None
 
     def model(self) -> Json:
         models = pages.mesh_configuration("providers.md", self.heading)["models"]
@@ -38,7 +40,7 @@ class Target:
         model = next((model for model in models if model["name"] == self.model_name), of_wildcard)
         if self.is_chat_only:
             model["apis"] = {"responses": {"enabled": False}}
-        return {"upstream_model": self.model_name, "price": PRICE, **model}
+        return {"upstream_model": self.model_name, **({} if self.list_price else {"price": PRICE}), **model}
 
     def configuration(self, name: str, url: str, credential: str) -> tuple[Json, Json]:
         """The page's provider and model. Only their names, the origins of URLs and the credential are replaced."""
@@ -55,11 +57,25 @@ TARGETS = {
     "openai-chat": Target(OpenAi, "OpenAI", "gpt-5-mini", path_suffix="/chat/completions", is_chat_only=True),
     "openai-responses": Target(OpenAi, "OpenAI", "gpt-5.6", path_suffix="/responses"),
     "azure": Target(Azure, "Azure OpenAI", "azure-gpt"),
-    "anthropic": Target(Anthropic, "Add a provider", "claude-opus-4-8"),
+    "anthropic": Target(
+        Anthropic,
+        "Add a provider",
+        "claude-opus-4-8",
+        list_price={"input": 5, "cached_input": 0.5, "cache_write": 6.25, "output": 25},
+    ),
     "anthropic-budget": Target(Anthropic, "Add a provider", "claude-sonnet-4-5", has_thinking_budget=True),
     "gemini": Target(Gemini, "Gemini", "gemini-3.7-flash"),
     "vertex": Target(Vertex, "Vertex AI", "vertex-gemini"),
     "bedrock": Target(Bedrock, "Amazon Bedrock", "bedrock-opus"),
     "bedrock-budget": Target(Bedrock, "Amazon Bedrock", "bedrock-sonnet", has_thinking_budget=True),
     "deepseek": Target(DeepSeek, "DeepSeek", "deepseek-v4-pro"),
+    "openai-flagship": Target(
+        OpenAi, "OpenAI", "gpt-5.5", list_price={"input": 5, "cached_input": 0.5, "cache_write": 5, "output": 30}
+    ),
+    "gemini-flagship": Target(
+        Gemini,
+        "Gemini",
+        "gemini-3.1-pro-preview",
+        list_price={"input": 2, "cached_input": 0.2, "cache_write": 2, "output": 12},
+    ),
 }

@@ -30,6 +30,15 @@ struct AccountSums {
 }
 
 impl Ledger {
+    /// Advances the history of a provider's rate before a charge. No edge asks for its credit, which would do that.
+    pub(super) fn record_rate_history(&mut self, id: BudgetId) {
+        if let Some(accounts) =
+            self.budgets.get_mut(&id).filter(|accounts| accounts.budget.is_provider_rate())
+        {
+            accounts.refill(id, (self.now, self.clock), &self.edges, true);
+        }
+    }
+
     /// Merges the edges' counters and serves their requests together, at the entry's time. Returns responses for the
     /// edges that reported, and for others whose grant or recall changed.
     pub fn report(

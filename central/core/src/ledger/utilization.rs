@@ -85,7 +85,9 @@ impl Ledger {
         now: WallMs,
     ) -> Utilization {
         let budget = &accounts.budget;
-        let (spent, capacity) = if let Window::Rolling { seconds } = budget.window {
+        let (spent, capacity) = if budget.is_provider_rate() {
+            (accounts.counted_spending(account, self.clock_at(now)), budget.limit)
+        } else if let Window::Rolling { seconds } = budget.window {
             let roll = RollingLimit { limit: budget.limit, seconds };
             (account.unrefilled(roll, self.clock_at(now)), Amount(roll.bucket()))
         } else {

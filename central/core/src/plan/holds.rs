@@ -76,7 +76,8 @@ fn class(budget: &Budget) -> BudgetClass {
 /// The maximum total of holds on a strict budget: its limit, or the bucket (a fifth) of a rolling one.
 fn capacity(budget: &Budget) -> Option<u64> {
     let parts = if matches!(budget.window, Window::Rolling { .. }) { 5 } else { 1 };
-    (budget.mode == BudgetMode::Strict && budget.limit.0 > 0).then_some(budget.limit.0 / parts)
+    (budget.mode == BudgetMode::Strict && budget.limit.0 > 0 && !budget.is_provider_rate())
+        .then_some(budget.limit.0 / parts)
 }
 
 /// The hold for the output of a call without `max_tokens`, at the model's newest price.

@@ -22,6 +22,7 @@ pub(super) struct WarningCache {
 impl WarningCache {
     fn models_of(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
         let models = match &budget.scope {
+            _rate if budget.is_provider_rate() => return None,
             BudgetScope::Model(_, name) | BudgetScope::KeyModel(base::Only((_, name))) => {
                 Some(BudgetScope::Model(None, name.clone()))
             }
@@ -162,7 +163,8 @@ fn unreachable_replicas<'a>(
 
 fn budgets_of(model: &Model, next: &Catalog) -> Option<String> {
     refusal_reason(model, Unit::NanoUsd, next).or_else(|| refusal_reason(model, Unit::Tokens, next))?;
-    let budgets = next.budgets.values().filter(|budget| may_pay(budget, model, next));
+    let budgets =
+        next.budgets.values().filter(|budget| may_pay(budget, model, next) && !budget.is_provider_rate());
     let mut unpaid = budgets
         .filter_map(|budget| Some((budget.name.as_str(), refusal_reason(model, budget.unit, next)?)))
         .peekable();
@@ -226,8 +228,7 @@ fn refusal_reason(model: &Model, unit: Unit, next: &Catalog) -> Option<&'static 
     }
 }
 
-const UNBOUNDED_OUTPUT: &str =
-    "neither `output_cap` nor `context`, so that calls without max_tokens are refused";
+const UNBOUNDED_OUTPUT: &str = "neither `output_cap` nor `context`, so that, unless its servers list a context, calls without max_tokens are refused";
 
 pub(super) fn list_names<'a>(kind: &str, names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.take(MAX_LISTED_NAMES + 1).collect();

@@ -1,6 +1,5 @@
-//! Rate limits of a provider account. Each is a budget that all edges lease from
-//! (docs/decisions/0013-account-limits.md): a rate in a provider's `limits` becomes a strict budget with a reserved
-//! name.
+//! Rate limits of a provider account (docs/decisions/0013-account-limits.md). A rate in a provider's `limits` is stored as a
+//! strict budget with a reserved name.
 
 use base::{Amount, BudgetId, Name, Unit};
 use serde_json::{Map, Value, json};

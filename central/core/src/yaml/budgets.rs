@@ -53,8 +53,8 @@ pub(super) const FIELDS: &[Field] = fields! {
     /// The outage of central that standing credit (kept by edges between requests) is sized for. 0 keeps none. Range: 0
     /// to 3600000. Default: 10 × `horizon_ms`, at most 3600000.
     "standing_ms": INTEGER;
-    /// When a request's hold does not fit: `queue` waits; `lower_cap` lowers the output limit first; `auto` waits, and
-    /// lowers the limit if the hold can never fit or the queue is slow. Default: `auto`.
+    /// When a request's hold does not fit: `queue` waits; `lower_cap` lowers the output limit first; `auto` first fits
+    /// the hold to a share of the budget, then waits, and lowers the limit if it can never fit or the queue is slow. Default: `auto`.
     "when_short": WHEN_SHORT.shape;
 };
 

@@ -82,8 +82,8 @@ section! {
     /// catalogue's.
     context: optional(TOKEN_COUNT);
     { fields.reject_blank(&["output_cap"]); }
-    /// Maximum output tokens; sent upstream when the client gives no limit or a higher one, lowered to leave room for
-    /// the input in `context`. Required for `anthropic`. Default: the catalogue's.
+    /// Maximum output tokens; sent upstream when the client gives no limit or a higher one.
+    /// Required for `anthropic`. Default: the catalogue's.
     output_cap: optional(TOKEN_COUNT);
     /// `o200k_base`, `cl100k_base` or a tokenizer file. Without it, a budget holds one token per byte.
     tokenizer: optional(TEXT.parsed_by(tokenizer));

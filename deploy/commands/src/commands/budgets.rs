@@ -5,6 +5,7 @@ use central::api::{BudgetAccount, BudgetsResponse, CorrectionRequest, DecisionRe
 use settings::decimal;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use wire::catalog::Window;
 
 use super::decisions::print_decision;
 use super::status::{amount, window};
@@ -70,7 +71,11 @@ fn cells(row: &BudgetAccount) -> Vec<String> {
             format!("{} {}{ended}", holder.edge, of(holder.held))
         })
         .collect();
-    let span = row.until.map_or_else(|| window(row.since), |end| format!("until {}", utc(end.as_millis())));
+    let span = match (row.window, row.until) {
+        (Window::Rolling { seconds }, _) => format!("rolling {seconds}s"),
+        (_, Some(end)) => format!("until {}", utc(end.as_millis())),
+        (_, None) => window(row.since),
+    };
     vec![
         row.budget.to_string(),
         row.scope.clone(),

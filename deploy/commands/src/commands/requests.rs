@@ -157,6 +157,7 @@ pub(super) fn print_timeline(row: &RequestRow, timeline: &RequestTimeline) {
         let [held, charged] = [hold.held, hold.charged].map(|value| amount(hold.unit, value.0.into()));
         out::line(format_args!("budget {}: reserved {held}, charged {charged}", hold.budget));
     }
+    timeline.budget_notices.iter().for_each(|notice| out::line(format_args!("budget {notice}")));
     timeline.guardrails.iter().for_each(|one| out::line(guardrail_text(one)));
     timeline.downgrade.iter().for_each(|kind| out::line(format_args!("downgrade: {kind}")));
     timeline.lost.iter().for_each(|field| out::line(format_args!("lost in translation: {field}")));

@@ -24,9 +24,9 @@ use wire::catalog::{
     Route, RouteStrategy, RouteTarget,
 };
 
-use crate::strategy::{mix, needs_measurements};
-use arrange::GroupOrder;
+use crate::strategy::needs_measurements;
 pub use arrange::OrderRequest;
+use arrange::{GroupOrder, TargetOrder};
 pub use mcp::McpRoutes;
 use private::{PrivateModels, withhold_model_fields};
 use substitutes::RouteSubstitutes;
@@ -403,43 +403,6 @@ impl ResolvedRoute {
     ) -> impl Iterator<Item = &'a Arc<ModelCandidate>> {
         let before = self.inserted.iter().filter(move |(_model, baseline)| *baseline == candidate.index);
         before.map(|(model, _baseline)| model).chain([candidate])
-    }
-}
-
-/// Picks targets one at a time, without replacement.
-struct TargetOrder<'a> {
-    remaining: Vec<&'a ResolvedTarget>,
-    strategy: RouteStrategy,
-    random: u64,
-}
-
-impl<'a> TargetOrder<'a> {
-    fn next(&mut self) -> Option<&'a ResolvedTarget> {
-        if self.remaining.is_empty() {
-            return None;
-        }
-        let at = match self.strategy {
-            RouteStrategy::Ordered => 0,
-            RouteStrategy::Weighted => self.pick_weighted(),
-        };
-        Some(self.remaining.remove(at))
-    }
-
-    /// Picks an index into `remaining` by weight, or the first if all weights are zero.
-    fn pick_weighted(&mut self) -> usize {
-        let total: u64 = self.remaining.iter().map(|target| target.weight).sum();
-        let mut point = self.random.checked_rem(total).unwrap_or(0);
-        self.random = mix(self.random);
-        self.remaining
-            .iter()
-            .position(|target| match point.checked_sub(target.weight) {
-                Some(rest) => {
-                    point = rest;
-                    false
-                }
-                None => true,
-            })
-            .unwrap_or(0)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The state of one budget at this edge: the open window's account, closing accounts, and central's last balance.
 
+mod debt;
 mod publish;
 mod queue;
 mod report;
@@ -68,6 +69,7 @@ pub(super) struct BudgetState {
     uncovered: Amount,
     /// The cost of the calls that have ended here since central's last reply.
     spent_since_reply: Amount,
+    known_spending: debt::KnownSpending,
     /// Shutting down: the ceiling is no longer raised.
     stopping: bool,
     /// The first and last row numbers. An end user may have been evicted earlier; replies to rows before the first are
@@ -171,18 +173,11 @@ impl BudgetState {
         self.unspent().saturating_add(returning)
     }
 
-    /// Whether central reported a strict budget as overspent, as after its limit was lowered. Credit that remains here,
-    /// or that calls release, then pays for no new call.
-    pub(super) fn is_over_limit(&self) -> bool {
-        let binds = self.terms.as_ref().is_some_and(|terms| terms.overdraft.is_none() && !terms.is_rolling());
-        binds && self.balance.is_some_and(|balance| balance.spent > balance.limit)
-    }
-
     /// The most that this edge could hold if it had all remaining credit, using central's last reply while it is fresh.
     pub(super) fn attainable(&self, now: Mono) -> Amount {
         match (self.balance.filter(|balance| now.since(balance.at) < BALANCE_TTL), &self.terms) {
-            (Some(_), _) if self.is_over_limit() => Amount::ZERO,
-            (Some(balance), _) => self.own().saturating_add(balance.left),
+            (Some(balance), _) => self.own().saturating_add(balance.left).min(self.left()),
+            (None, _) if self.known_spending.has_new_debt() => self.left(),
             (None, Some(terms)) => terms.limit.max(self.own()),
             (None, None) => Amount::ZERO,
         }
@@ -237,7 +232,11 @@ impl BudgetState {
         };
         // Central may not know this edge's latest spend yet.
         let here = self.open().map_or(Amount::ZERO, |(_window, account)| account.spent());
-        HoldRejectReason::Exceeded { limit, spent: reported.max(here), waited }
+        HoldRejectReason::Exceeded {
+            limit,
+            spent: reported.max(here).max(self.known_spending.amount),
+            waited,
+        }
     }
 
     /// Whether calls may be admitted without credit.
@@ -443,6 +442,7 @@ impl BudgetState {
         if is_open && open {
             self.balance =
                 Some(CentralBalance { limit: row.limit, spent: row.spent, left: row.remaining, at: now });
+            self.known_spending.on_reply(row.spent, now);
             self.renewing = None;
             self.starvation.on_reply(row.acked_sequence, raised, now);
             if recall_began {
@@ -476,6 +476,7 @@ impl BudgetState {
             self.closing.insert(window, account);
             self.closed = self.closed.max(Some(window));
             self.balance = None;
+            self.known_spending = debt::KnownSpending::default();
         }
     }
 

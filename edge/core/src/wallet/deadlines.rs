@@ -31,6 +31,10 @@ pub struct BudgetCapacity {
     pub unheld: Amount,
     /// Calls that wait for this budget at this edge.
     pub waiting: usize,
+    /// As `payable`, but by central's last reply however old it is.
+    pub left: Amount,
+    /// The part of `left` that no call at this edge holds or waits for.
+    pub free: Amount,
 }
 
 impl Wallet {
@@ -70,10 +74,15 @@ impl Wallet {
     /// The capacity of an account, as far as this edge knows.
     #[must_use]
     pub fn capacity(&self, account: BudgetId, now: Mono) -> BudgetCapacity {
-        self.budgets.get(&account).map_or_else(BudgetCapacity::default, |state| {
+        let limit = self.settings.get(account).map_or(Amount::ZERO, |terms| terms.limit);
+        let unused = BudgetCapacity { left: limit, free: limit, ..BudgetCapacity::default() };
+        self.budgets.get(&account).map_or(unused, |state| {
             let payable =
                 if self.is_central_unreachable(now) { state.unspent() } else { state.attainable(now) };
+            let left = payable.min(state.left());
             BudgetCapacity {
+                left,
+                free: left.saturating_sub(state.status().held).saturating_sub(state.waiting.sum()),
                 payable,
                 unheld: payable.saturating_sub(state.status().held),
                 waiting: state.waiting.len(),
@@ -146,8 +155,13 @@ impl Wallet {
         if state.is_unaffordable(amount, now) {
             return (since, state.exceeded(true));
         }
-        if state.lacks_only_ceiling(amount) && !state.is_over_limit() {
-            return (latest, HoldRejectReason::Journal);
+        if state.lacks_only_ceiling(amount) && amount <= state.left() {
+            let is_held = !state.has_room_for(amount);
+            return if is_held {
+                (queued, HoldRejectReason::Busy)
+            } else {
+                (latest, HoldRejectReason::Journal)
+            };
         }
         let changed = self.session_since.unwrap_or(now);
         let replied_at = state.replied_at().filter(|_at| self.attached);

@@ -137,12 +137,6 @@ fn idle_credit(budget: &Budget) -> Amount {
 }
 
 impl Wallet {
-    /// The limit per minute, if the budget is a rate of a provider's account.
-    #[must_use]
-    pub fn provider_rate(&self, budget: BudgetId) -> Option<Amount> {
-        self.settings.get(budget).filter(|terms| terms.is_provider_rate).map(|terms| terms.limit)
-    }
-
     /// Installs all budgets of a configuration. Removed budgets return their credit.
     pub fn install(&mut self, budgets: &BTreeMap<Name, Budget>) {
         let wanted: BTreeSet<BudgetId> = budgets.values().map(|budget| budget.id).collect();

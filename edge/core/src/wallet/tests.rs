@@ -55,6 +55,18 @@ fn a_hold_settles_at_its_cost_and_the_rest_is_available_again() {
 }
 
 #[test]
+fn debt_takes_the_place_of_credit_before_central_knows_of_it() {
+    let mut wallet = wallet();
+    grant(&mut wallet, ONE, 500);
+    let first = held(&mut wallet, &[(ONE, Amount(10))]);
+    drop(wallet.settle(first, &[(ONE, Amount(950))]));
+    wallet.apply_grants(&grants(row(ONE, 500)), START);
+    assert!(matches!(wallet.request_hold(&[(ONE, Amount(51))], START), HoldDecision::Rejected(_)));
+    let _open = held(&mut wallet, &[(ONE, Amount(30))]);
+    assert!(matches!(wallet.request_hold(&[(ONE, Amount(30))], START), HoldDecision::Wait { .. }));
+}
+
+#[test]
 fn a_budget_named_twice_is_held_for_the_sum_and_nothing_needs_no_hold() {
     let mut wallet = wallet();
     grant(&mut wallet, ONE, 100);

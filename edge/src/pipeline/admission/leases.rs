@@ -123,6 +123,7 @@ const fn describe(refusal: BudgetError) -> &'static str {
         BudgetError::Exceeded { .. } => "too little of the budget remains",
         BudgetError::ThresholdReached { .. } => "spend has reached a threshold that refuses the request",
         BudgetError::Unavailable { .. } => "the edge lacks credit and central is unavailable",
+        BudgetError::RateExceeded { .. } => "the rate of the provider's account is used up",
         BudgetError::Busy { .. } => "requests in progress or other edges hold the remaining credit",
         BudgetError::QueueFull { .. } => "too many requests wait for credit",
         BudgetError::DiskSlow { .. } => "the edge's disk was too slow to record credit",

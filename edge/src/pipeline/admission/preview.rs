@@ -69,7 +69,8 @@ pub(super) fn check_budgets(
 ) -> Result<(), BudgetError> {
     for (budget, amount) in amounts.iter().copied() {
         let payer = route.payers().iter().find(|payer| payer.id() == budget);
-        let is_strict = payer.is_some_and(|payer| payer.budget.mode == BudgetMode::Strict);
+        let is_strict = payer
+            .is_some_and(|payer| payer.budget.mode == BudgetMode::Strict && !payer.budget.is_provider_rate());
         // The first answer, which only names the accounts, has no balances.
         let balance = arrival.origin.central_balance(budget);
         let Some(balance) = balance.filter(|_| is_strict) else { continue };
@@ -96,5 +97,6 @@ pub(super) fn capacity(admission: &Admission, arrival: &Arrival, account: Budget
     // The wallet has no state for an account that no call has used here.
     let is_unused = admission.budgets.used(account).is_none() && admission.budgets.is_attached();
     let payable = if is_unused { unspent } else { known.payable.min(unspent) };
-    BudgetCapacity { payable, unheld: known.unheld.min(payable), ..known }
+    let left = known.left.min(unspent);
+    BudgetCapacity { payable, unheld: known.unheld.min(payable), left, free: known.free.min(left), ..known }
 }

@@ -10,31 +10,76 @@ use wire::catalog::{Budget, BudgetScope, CallFeature, Window};
 
 use crate::budget::BudgetError;
 use crate::limits::LimitRefusal;
+use crate::pipeline::admission::shortfall::rate_capacity;
 use crate::pipeline::admission::{AdmissionError, LimitLevel};
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::routing::CallRoute;
 use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
-
-const SMALLER_REQUEST: &str = "a smaller `max_tokens` or a shorter prompt";
 
 impl AdmissionError {
     /// Builds the client's error; `now` and `wall` determine the retry advice.
     pub(crate) fn into_rejection(self, now: Mono, wall: WallMs, api: ClientApi) -> Rejection {
+        self.into_rejection_with(now, wall, api, None)
+    }
+
+    /// The same with the result of [`remedy`].
+    pub(super) fn into_rejection_with(
+        self,
+        now: Mono,
+        wall: WallMs,
+        api: ClientApi,
+        remedy: Option<&str>,
+    ) -> Rejection {
         match self {
             Self::Limit(limited) => {
                 limit_rejection(&limited, now).rate_limit_headers(limited.rate_limits.headers(api, wall))
             }
             Self::Budget(refusal, short) => {
-                budget_rejection(&refusal, short.as_ref(), wall, Some(SMALLER_REQUEST))
+                budget_rejection(&refusal, short.as_ref(), wall, remedy.unwrap_or_default())
             }
         }
     }
+}
 
-    /// As [`Self::into_rejection`] for an MCP request, whose price does not depend on its size.
-    pub(crate) fn into_mcp_rejection(self, now: Mono, wall: WallMs) -> Rejection {
-        match self {
-            Self::Limit(_) => self.into_rejection(now, wall, ClientApi::Openai),
-            Self::Budget(refusal, short) => budget_rejection(&refusal, short.as_ref(), wall, None),
+/// A sentence, with a space before it, on what makes a refused hold large and how to lower it.
+pub(super) fn remedy(denied: &AdmissionError, call: &ParsedCall, route: &CallRoute) -> Option<String> {
+    let AdmissionError::Budget(why, Some((budget, hold))) = denied else { return None };
+    let payer =
+        route.payers().iter().find(|payer| payer.budget.id == budget.id && budget.unit != Unit::Requests)?;
+    let bounds =
+        route.paid_by(payer).filter_map(|candidate| Some((&candidate.model, route.bound(candidate)?)));
+    let (model, bound) = bounds.max_by_key(|(_model, bound)| bound.hold(budget))?;
+    let fits = match why {
+        BudgetError::Exceeded { limit, spent, .. } => {
+            rate_capacity(budget).unwrap_or_else(|| limit.saturating_sub(*spent)).min(*hold)
         }
-    }
+        _held => Amount(hold.0 / 2),
+    };
+    let cap = route.largest_cap(call, payer, fits);
+    let is_by_token =
+        budget.unit != Unit::NanoUsd || bound.price(model).is_some_and(|price| !price.is_free_by_token());
+    Some(if cap.0 > 0 && cap < route.max_output(call) {
+        // The bytes of the added field are held too.
+        let cap = cap.0.saturating_sub(64).max(1);
+        format!(" The hold covers {} output tokens; send `max_tokens` of at most {cap}.", bound.output?.0)
+    } else if bound.extras.rounds() > 0 {
+        " The hold covers the fees and results of hosted tools; send the request without them.".to_owned()
+    } else if bound.max_tool_uses.is_some() && call.operation() == wire::catalog::Operation::Chat {
+        " The hold covers input that is given by an address or an id; send its content instead.".to_owned()
+    } else if let Some(part) =
+        Some(call.size(model)).filter(|size| size.input.is_none()).and_then(|size| size.unbounded)
+    {
+        format!(
+            " The size of a part ({part}) cannot be read, so the hold covers the whole context; send its content as text."
+        )
+    } else if is_by_token {
+        format!(
+            " The hold covers up to {} input tokens; send a shorter prompt, or choose a cheaper model.",
+            bound.input?.0
+        )
+    } else {
+        " The model is not priced by tokens; choose a cheaper one.".to_owned()
+    })
 }
 
 /// The error for a rate or concurrency limit, at admission or when an admitted call moves to another model.
@@ -85,20 +130,26 @@ pub(crate) fn limit_rejection(limited: &LimitRefusal, now: Mono) -> Rejection {
     }
 }
 
-/// `cheaper` is what the client can send to need less of a budget.
 fn budget_rejection(
     refusal: &BudgetError,
     short: Option<&(Arc<Budget>, Amount)>,
     wall: WallMs,
-    cheaper: Option<&str>,
+    remedy: &str,
 ) -> Rejection {
     let name = short.map_or("of this request", |(budget, _most)| budget.name.as_str());
     match refusal {
         BudgetError::Exceeded { limit, spent, .. } => {
-            exhausted_rejection(exceeded_message(short, *limit, *spent, wall, cheaper), short, wall)
+            exhausted_rejection(exceeded_message(short, *limit, *spent, wall, remedy), short, wall)
         }
         BudgetError::ThresholdReached { limit, spent, feature, .. } => {
             exhausted_rejection(threshold_message(name, short, *limit, *spent, *feature, wall), short, wall)
+        }
+        BudgetError::RateExceeded { retry_after: Some(after), .. } => Rejection::new(
+            Code::RateLimited,
+            format!("The rate limit {name}, which all tenants share, has too little left for this request."),
+        ).retry_after(*after),
+        BudgetError::RateExceeded { retry_after: None, .. } => {
+            Rejection::new(Code::BudgetExceeded, format!("The rate limit {name} allows no requests."))
         }
         BudgetError::Unavailable { .. } => Rejection::new(
             Code::BudgetUnavailable,
@@ -109,8 +160,7 @@ fn budget_rejection(
         BudgetError::Busy { .. } => Rejection::new(
             Code::RateLimited,
             format!(
-                "The budget {name} is not exhausted, but requests in progress or other nodes hold what is left of it. Nothing was spent; retry{}.",
-                cheaper.map_or("", |_hint| ", or use a smaller `max_tokens`")
+                "The budget {name} is not exhausted, but requests in progress or other nodes hold what is left of it. Nothing was spent; retry shortly.{remedy}"
             ),
         ).retry_after(DEFAULT_RETRY_AFTER),
         BudgetError::QueueFull { .. } => Rejection::new(
@@ -182,25 +232,21 @@ fn threshold_message(
     )
 }
 
-/// The longest wait until `most` of a per-minute or rolling budget is available; `None` for other windows.
+/// The longest wait until `most` of a per-minute or rolling budget is available; `None` for other windows, or if it never is.
 fn time_until_available(budget: &Budget, most: Amount, wall: WallMs) -> Option<Duration> {
     match budget.window {
+        _any if rate_capacity(budget).is_some_and(|capacity| most > capacity) => None,
         Window::Minute => {
             let end = budget.window_end(budget.window_at(wall))?;
             Some(Duration::from_millis(end.as_millis().saturating_sub(wall.as_millis())))
         }
-        Window::Rolling { seconds } if most <= budget.limit => {
+        Window::Rolling { seconds } => {
             // At least four fifths of the limit refill in each span.
             let share =
                 u128::from(most.0) * 5 * u128::from(seconds) / (u128::from(budget.limit.0.max(1)) * 4);
             Some(Duration::from_secs(u64::try_from(share).unwrap_or(u64::MAX).clamp(1, u64::from(seconds))))
         }
-        Window::Rolling { .. }
-        | Window::Hour
-        | Window::Day
-        | Window::Week
-        | Window::Month
-        | Window::Total => None,
+        Window::Hour | Window::Day | Window::Week | Window::Month | Window::Total => None,
     }
 }
 
@@ -211,13 +257,20 @@ fn exceeded_message(
     limit: Amount,
     spent: Amount,
     wall: WallMs,
-    cheaper: Option<&str>,
+    remedy: &str,
 ) -> String {
     let Some((budget, most)) = short else { return "A budget of this request is exhausted.".to_owned() };
     let name = &budget.name;
     let left = limit.saturating_sub(spent);
     let show = |amount| budget.unit.show(amount);
     let reset = reset_message(budget, wall);
+    if *most > rate_capacity(budget).unwrap_or(Amount(u64::MAX)) {
+        let remedy = if is_shared(budget) { " Send a smaller one, or ask your operator." } else { remedy };
+        return format!(
+            "This request may need up to {} of the budget {name}, which never has that much free at once.{remedy}",
+            show(*most)
+        );
+    }
     if is_shared(budget) {
         return format!(
             "The budget {name}, which all tenants share, has too little left for this request. Choose another model, or ask your operator. {reset}"
@@ -245,17 +298,14 @@ fn exceeded_message(
         return format!("The budget {name} ({limit} {span}) is exhausted: {spent} are spent. {reset}");
     }
     let most_shown = show(*most);
-    let cheaper = cheaper.filter(|_hint| budget.unit != Unit::Requests);
-    let [send, smaller] =
-        cheaper.map(|hint| [format!(" Send {hint}."), format!(", or with {hint}")]).unwrap_or_default();
     if left < *most {
         return format!(
-            "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent and {} are left.{send} {reset}",
+            "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent and {} are left.{remedy} {reset}",
             show(left)
         );
     }
     format!(
-        "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent, and requests in progress hold too much of the rest, or it is reserved for lost edges. Retry later{smaller}. {reset}"
+        "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent, and requests in progress hold too much of the rest, or it is reserved for lost edges. Retry later.{remedy} {reset}"
     )
 }
 

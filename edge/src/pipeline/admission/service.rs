@@ -94,11 +94,8 @@ impl Admission {
         admitted.map_err(|denied| {
             (details.budget, details.limit) = (denied.budget(), denied.limit());
             details.budget_statuses = self.budgets.statuses(route.payers(), &route.hold_amounts());
-            if is_mcp {
-                denied.into_mcp_rejection(host.now(), host.wall())
-            } else {
-                denied.into_rejection(host.now(), host.wall(), arrival.target.form.api)
-            }
+            let remedy = if is_mcp { None } else { super::rejections::remedy(&denied, call, route) };
+            denied.into_rejection_with(host.now(), host.wall(), arrival.target.form.api, remedy.as_deref())
         })
     }
 
@@ -171,7 +168,7 @@ impl Admission {
         if !kinds.any() {
             return;
         }
-        let reason = if permit.lowered_cap.is_some() {
+        let reason = if permit.lowered_cap.as_ref().is_some_and(|lowered| lowered.is_downgrade) {
             "shortfall"
         } else if kinds.output_cap || kinds.cheapest_model || kinds.features_off {
             "threshold"
@@ -199,6 +196,7 @@ impl Admission {
             payers: Vec::new(),
             notices: Vec::new(),
             lowered_cap: None,
+            conversation: None,
             downgrade: DowngradeKinds::default(),
             rate_limits,
             caller_limits,

@@ -51,6 +51,7 @@ impl Admission {
             payers: route.payers().to_vec(),
             notices: Vec::new(),
             lowered_cap: None,
+            conversation: None,
             downgrade: DowngradeKinds::default(),
             rate_limits: RateLimitStatus::default(),
             caller_limits: LimitPermits::empty(&self.limit_queue),

@@ -26,18 +26,22 @@ const MIN_CAP: Tokens = Tokens(64);
 #[derive(Clone, Debug)]
 pub(crate) struct LoweredCap {
     pub(crate) cap: Tokens,
-    budget: Name,
+    pub(super) budget: Name,
+    /// Whether a budget had refused the hold. Otherwise the cap leaves room for a long answer.
+    pub(super) is_downgrade: bool,
 }
 
 impl LoweredCap {
-    /// Adds the cap to the effects of thresholds, with a notice for the client.
+    /// Adds a downgrade to the effects of thresholds, with a notice for the client.
     pub(super) fn apply(&self, reached: &mut ThresholdEffects) {
-        let Self { cap, budget } = self;
-        reached.downgrade.output_cap =
-            Some(reached.downgrade.output_cap.map_or(*cap, |other| other.min(*cap)));
-        reached
-            .notices
-            .extend(HeaderValue::try_from(format!("{budget}; did=lower_cap; output_cap={}", cap.0)));
+        if self.is_downgrade {
+            reached.downgrade.add(Some(self.cap), false);
+            reached.notices.extend(self.notice());
+        }
+    }
+
+    pub(super) fn notice(&self) -> Option<HeaderValue> {
+        format!("{}; did=lower_cap; output_cap={}", self.budget, self.cap.0).try_into().ok()
     }
 }
 
@@ -113,6 +117,7 @@ impl Shortfall {
                 true
             }
             BudgetError::ThresholdReached { .. }
+            | BudgetError::RateExceeded { .. }
             | BudgetError::DiskSlow { .. }
             | BudgetError::QueueFull { .. }
             | BudgetError::StorageFull => false,
@@ -141,7 +146,7 @@ fn affordable_cap(
     }
     let floor = route.largest_cap(call, payer, payable).min(USEFUL_CAP);
     let cap = route.largest_cap(call, payer, share(payable, capacity.waiting)).max(floor);
-    (cap >= MIN_CAP).then(|| LoweredCap { cap, budget: budget.name.clone() })
+    (cap >= MIN_CAP).then(|| LoweredCap { cap, budget: budget.name.clone(), is_downgrade: true })
 }
 
 /// A cap for a call that is blocked by other calls, chosen so that all waiting calls fit beside their holds.
@@ -156,7 +161,7 @@ fn fair_share_cap(
         payer_and_hold(account, route).filter(|(payer, _hold)| yields_to_others(&payer.budget, policy))?;
     let cap = route.largest_cap(call, payer, share(capacity.unheld, capacity.waiting)).max(USEFUL_CAP);
     let helps = cap < route.max_output(call) && route.hold_at(call, payer, cap)? < hold;
-    helps.then(|| LoweredCap { cap, budget: payer.budget.name.clone() })
+    helps.then(|| LoweredCap { cap, budget: payer.budget.name.clone(), is_downgrade: true })
 }
 
 /// One call's part of half of `payable`. The other half is left to other calls.
@@ -177,7 +182,7 @@ fn yields_to_others(budget: &Budget, policy: WhenShort) -> bool {
 
 /// The largest hold that a per-minute or rolling budget can ever accept. Such a budget refills by itself, so a smaller
 /// hold is retried instead of being reduced.
-const fn rate_capacity(budget: &Budget) -> Option<Amount> {
+pub(super) const fn rate_capacity(budget: &Budget) -> Option<Amount> {
     match budget.window {
         Window::Minute => Some(budget.limit),
         Window::Rolling { .. } => Some(Amount(budget.limit.0 / 5)),

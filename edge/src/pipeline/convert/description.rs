@@ -68,6 +68,10 @@ impl ParsedCall {
         let (tokens, bytes) = node.token_counter.count_input(&node.host, input).await;
         node.metrics.reuse.count("tokenizer", bytes);
         self.input_tokens = tokens;
+        let listed = |one: &Arc<ModelCandidate>| {
+            node.server_contexts.of(one).map(|context| (one.model.name.clone(), context))
+        };
+        self.server_contexts.extend(resolved_route.candidates().filter_map(listed));
         self.update_variants();
     }
 
@@ -98,7 +102,7 @@ impl ParsedCall {
     }
 
     fn describer(&self, arrival: &Arrival, caller: &Caller) -> impl FnOnce() -> PromptChain + Send + use<> {
-        let seed = upstream::tenant_seed(&caller.principal().tenant_id);
+        let seed = dialect::view::tenant_seed(&caller.principal().tenant_id);
         let json =
             matches!(self.operation, Operation::Chat | Operation::Completions).then(|| self.json.clone());
         let session = arrival.attribution.session.map(|session| chain_hash(seed, session)).or_else(|| {
@@ -108,7 +112,7 @@ impl ParsedCall {
                 .map(|id| chain_name(seed, id.as_bytes()))
         });
         move || match json {
-            Some(json) => upstream::describe_prompt(&json, seed, session),
+            Some(json) => dialect::view::describe_prompt(&json, seed, session),
             None => PromptChain::of_session(session),
         }
     }

@@ -1,13 +1,13 @@
-//! Repairs a call whose history an upstream has rejected, so that it can be sent there again.
+//! Repairs a call whose history or added output cap an upstream has rejected, so that it can be sent there again.
 //!
 //! The account that issued a signature may be unavailable, and a provider can lose a response that it has stored. Only the
 //! upstream's error tells. A repair stays within the call's hold: that covers the expanded history with all reasoning.
 
 use std::sync::Arc;
 
-use base::Code;
+use base::{Code, Tokens};
 use dialect::history::{AccountTag, RefusalText, without_reasoning};
-use edge_core::bound::CostBound;
+use edge_core::bound::{CostBound, is_cap_optional};
 use edge_core::plan::ModelCandidate;
 use json::RawObject;
 use runtime::Host;
@@ -28,6 +28,8 @@ pub(crate) struct HistoryRepair {
     removes_reasoning: bool,
     /// The summary of reasoning that a conversion asks for is left out.
     removes_summary: bool,
+    /// The cap that the gateway has set is left out. The server allows less, so the hold still covers the answer.
+    removes_cap: bool,
 }
 
 /// The repairs of one call in order, each with the index of its model.
@@ -50,8 +52,8 @@ impl HistoryRepairs {
         bound: &CostBound,
         failure: &CallFailure,
     ) -> bool {
-        let is_refusal = matches!(failure.code, Code::InvalidRequest | Code::NotFound);
-        if !is_refusal || call.operation != Operation::Chat || self.0.len() >= MAX_REPAIRS {
+        let is_refusal = matches!(failure.code, Code::InvalidRequest | Code::NotFound | Code::ContextTooLong);
+        if !is_refusal || !call.operation.is_capped() || self.0.len() >= MAX_REPAIRS {
             return false;
         }
         let done = self.at(candidate);
@@ -78,7 +80,21 @@ impl HistoryRepair {
                     .serialize_repaired(target, self)
                     .is_ok_and(|mut sent| remove_summary(&mut sent).is_some())
         };
-        if !self.expands && text.lacks_previous_response() && call.unexpanded(target).is_some() {
+        let BoundedModel { model, bound } = target;
+        let is_rejected = |cap: Tokens| {
+            let may_overflow = model
+                .context
+                .is_some_and(|all| bound.input.is_none_or(|input| input.saturating_add(cap) > all));
+            text.rejects_cap(cap.0) || (failure.code == Code::ContextTooLong && may_overflow)
+        };
+        if !self.removes_cap
+            && is_cap_optional(call.operation, model.dialect)
+            && bound.wire_cap.is_some_and(is_rejected)
+        {
+            Some(Self { removes_cap: true, ..self })
+        } else if call.operation != Operation::Chat || failure.code == Code::ContextTooLong {
+            None
+        } else if !self.expands && text.lacks_previous_response() && call.unexpanded(target).is_some() {
             Some(Self { expands: true, ..self })
         } else if !self.removes_reasoning && text.rejects_reasoning() && has_reasoning() {
             Some(Self { removes_reasoning: true, ..self })
@@ -126,6 +142,11 @@ impl ParsedCall {
             && let Some(untagged) = written.body.as_bytes().and_then(AccountTag::remove_all)
         {
             written.body = untagged.into();
+        }
+        if (repair.removes_cap || target.bound.removes_cap)
+            && let Some(uncapped) = written.body.as_bytes().and_then(|body| dialect::output_cap::remove(body))
+        {
+            written.body = uncapped.into();
         }
         if repair.expands {
             written

@@ -29,6 +29,8 @@ impl ParsedCall {
         for CallVariant { call, .. } in &mut self.variants {
             call.undated.clone_from(&self.undated);
             call.input_tokens.clone_from(&self.input_tokens);
+            call.refinement.clone_from(&self.refinement);
+            call.server_contexts.clone_from(&self.server_contexts);
             call.disabled_features.clone_from(&self.disabled_features);
             call.rule_outcome.clone_from(&self.rule_outcome);
             (call.native_responses, call.has_several_issuers) =

@@ -90,7 +90,12 @@ impl ParsedCall {
         target @ BoundedModel { model, bound }: BoundedModel<'_>,
     ) -> Result<SerializedCall, ParseError> {
         let passthrough = self.passes_through(target);
-        let to = DestinationModel { model, price: bound.price(model), passthrough };
+        let to = DestinationModel {
+            model,
+            price: bound.price(model),
+            passthrough,
+            max_tool_uses: bound.max_tool_uses,
+        };
         let mut losses = self.form.api.losses();
         let filtered = self.priced().filter(self.client_body(), to, &mut losses)?;
         let mut json = filtered.map_or_else(|| self.json.clone(), IndexedJson::new);

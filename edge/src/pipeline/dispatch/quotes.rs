@@ -16,8 +16,6 @@ use crate::pipeline::settle::CallState;
 const RUN_BYTES: usize = size_of::<u128>();
 /// A prompt shorter than a run is removed where it appears whole, if it has at least this many bytes.
 const MIN_PROMPT_BYTES: usize = 8;
-/// Names of the fields that hold prompts.
-const PROMPT_FIELDS: [&str; 7] = ["content", "text", "input", "prompt", "query", "documents", "user"];
 /// Each short value takes a search of the request.
 const MAX_SHORT_VALUES: usize = 16;
 const REPLACEMENT: &str = "[request text]";
@@ -102,8 +100,11 @@ fn without_quotes(message: &str, body: &[u8]) -> String {
     let mut mark = |at: usize, len: usize| quoted.get_mut(at..at + len).unwrap_or_default().fill(true);
     for (field, value) in string_values(body).filter(|(field, _value)| *field != b"\"model\"") {
         let Ok(value) = serde_json::from_slice::<String>(value) else { continue };
-        let is_prompt =
-            || PROMPT_FIELDS.iter().any(|name| field.get(1..field.len() - 1) == Some(name.as_bytes()));
+        let is_prompt = || {
+            dialect::view::PROMPT_FIELDS
+                .iter()
+                .any(|name| field.get(1..field.len() - 1) == Some(name.as_bytes()))
+        };
         if (MIN_PROMPT_BYTES..RUN_BYTES).contains(&value.len()) && is_prompt() {
             message.match_indices(value.as_str()).for_each(|(at, found)| mark(at, found.len()));
         }

@@ -142,6 +142,11 @@ fn timeline(summary: &CallSummary<'_>) -> RequestTimeline {
         longest_gap_us: times.longest_gap.map(micros),
         lost: losses::describe(&settled.attempts.losses),
         downgrade: permit.downgrade.names().map(str::to_owned).collect(),
+        budget_notices: permit
+            .notices
+            .iter()
+            .filter_map(|notice| Some(notice.to_str().ok()?.to_owned()))
+            .collect(),
         holds: holds(&settled),
         price_from: receipt.price_from,
         estimated: receipt.has_estimated_cost(),

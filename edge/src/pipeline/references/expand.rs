@@ -8,6 +8,7 @@ use std::time::Duration;
 use base::{Code, ModelName, Tokens};
 use bytes::Bytes;
 use dialect::canon::ConversionError;
+use dialect::view::items::{INPUT_FIELD, InputItem, is_unambiguous};
 use json::index::Value;
 use json::{IndexedJson, RawObject};
 use serde_json::json;
@@ -33,32 +34,12 @@ const PROVIDER_RETENTION: Duration = Duration::from_secs(86_400);
 /// Marks the ids that conversion gives to responses and items. No provider stores anything under them.
 pub(super) const GATEWAY_MARK: &str = "_gw";
 
-/// Types of calls that hold everything that a model is given. A provider may complete any other from its own store.
-const COMPLETE_TYPES: [&str; 6] = [
-    "function_call",
-    "custom_tool_call",
-    "local_shell_call",
-    "shell_call",
-    "apply_patch_call",
-    "computer_call",
-];
-
 /// A request's body, with its input items.
 #[derive(Debug)]
 pub(super) struct Request {
     json: IndexedJson,
     /// `None` if `input` is of the wrong type, which the parser reports.
     items: Option<Vec<InputItem>>,
-}
-
-/// An element of `input`.
-#[derive(Debug)]
-struct InputItem {
-    json: Bytes,
-    /// The item's id, if content may be loaded by it.
-    id: Option<String>,
-    /// Whether it has nothing but its id and type.
-    is_bare: bool,
 }
 
 /// The result of expanding a request's references.
@@ -89,12 +70,9 @@ impl Request {
     /// `None` if the body, or an object in its `input`, is not an object with distinct keys.
     pub(super) fn read(json: &IndexedJson) -> Option<Self> {
         json.root().filter(|root| is_unambiguous(*root))?;
-        let items = match member(json, "input") {
+        let items = match member(json, INPUT_FIELD) {
             None => Some(Vec::new()),
-            Some(text) if text.is_string() => {
-                let json = [br#"{"role":"user","content":"#.as_slice(), text.bytes(), b"}"].concat().into();
-                Some(vec![InputItem { json, id: None, is_bare: false }])
-            }
+            Some(text) if text.is_string() => Some(vec![InputItem::of_text(text)]),
             Some(list) if list.is_array() => {
                 Some(list.elements().map(|item| InputItem::read(item, json.body())).collect::<Option<_>>()?)
             }
@@ -128,7 +106,7 @@ impl Request {
     ) -> Result<(IndexedJson, Expansion), Rejection> {
         let Self { json, items } = self;
         let items =
-            items.ok_or_else(|| ConversionError::new("input", "must be a string or a list of items"))?;
+            items.ok_or_else(|| ConversionError::new(INPUT_FIELD, "must be a string or a list of items"))?;
         let mut lookup = Lookup::new(store, caller);
         let previous = member(&json, PREVIOUS).map(|id| id.string().map(String::from));
         let chain = match previous {
@@ -272,7 +250,7 @@ impl Expansion {
             items.iter().filter_map(|item| item.id.clone()).filter(|id| id.len() <= MAX_ID_BYTES).collect();
         if ids.len() > MAX_REFERENCES {
             return Err(ConversionError::new(
-                "input",
+                INPUT_FIELD,
                 format!("may refer to at most {MAX_REFERENCES} stored items"),
             )
             .into());
@@ -321,37 +299,6 @@ impl Expansion {
     }
 }
 
-impl InputItem {
-    /// Reads an item of `body`.
-    fn read(item: Value<'_>, body: &Bytes) -> Option<Self> {
-        let json = body.slice_ref(item.bytes());
-        if !item.is_object() {
-            return Some(Self { json, id: None, is_bare: false });
-        }
-        is_unambiguous(item).then_some(())?;
-        let [kind, id, content, encrypted] =
-            item.fields(["type", "id", "content", "encrypted_content"]).ok()?;
-        let kind = kind.and_then(Value::string);
-        let is_empty = |value: Value<'_>| matches!(value.raw(), "null" | "[]");
-        let is_bare = kind.as_deref() == Some("item_reference")
-            || item
-                .members()
-                .all(|(name, value)| matches!(&*name, "id" | "type" | "status") || is_empty(value));
-        let is_complete = encrypted.is_some_and(|content| content.raw() != "\"\"")
-            || match kind.as_deref() {
-                None | Some("message") => !content.is_none_or(is_empty),
-                Some(kind) => COMPLETE_TYPES.contains(&kind) || kind.ends_with("_output"),
-            };
-        let id = id.filter(|_id| is_bare || !is_complete).and_then(Value::string).map(String::from);
-        Some(Self { json, id, is_bare })
-    }
-}
-
-/// Whether a value is an object whose keys are distinct for every parser.
-fn is_unambiguous(object: Value<'_>) -> bool {
-    object.is_object() && !object.has_invalid_key() && !object.repeats_own_key()
-}
-
 fn member<'a>(object: &'a IndexedJson, name: &str) -> Option<Value<'a>> {
     object.get(name).filter(|value| !value.is_null())
 }
@@ -396,7 +343,7 @@ fn with_input<'a>(
     mut members: RawObject<'_>,
     items: impl Iterator<Item = &'a Bytes> + Clone,
 ) -> Result<Bytes, Rejection> {
-    members.set("input", "");
+    members.set(INPUT_FIELD, "");
     let size =
         items.clone().fold(members.write().len() + 1, |size, item| size.saturating_add(item.len() + 1));
     let limit = node.limits.body_bytes;
@@ -408,7 +355,7 @@ fn with_input<'a>(
     }
     let memory = node.body_memory.for_tenant(&caller.principal().tenant);
     let mut body = memory.reserve(size).map_err(BodyError::MemoryExhausted)?;
-    members.set("input", json::array(items));
+    members.set(INPUT_FIELD, json::array(items));
     body.push(members.write()).map_err(BodyError::MemoryExhausted)?;
     Ok(body.finish())
 }

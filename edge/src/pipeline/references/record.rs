@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::canon::LossReport;
 use dialect::openai::responses::background::FINAL_EVENTS;
+use dialect::view::ids::{MAX_IDS, RequestIds};
 use json::RawObject;
 use json::framing::sse;
 use memchr::memmem;
@@ -15,7 +16,6 @@ use runtime::Lock;
 use wire::responses::{StoreRecord, StoredTurn};
 
 use super::expand::{self, Expansion, GATEWAY_MARK, PREVIOUS};
-use super::ownership::{MAX_IDS, RequestIds};
 use crate::identity::Caller;
 use crate::ingress::event_stream::is_event_stream;
 use crate::ingress::{BodyEnd, ResponseBody, headers};

@@ -194,18 +194,35 @@ impl CallRoute {
     }
 
     /// Recomputes the cost bounds for the call's current features and an optional smaller cap.
-    fn recompute_bounds(&mut self, call: &ParsedCall, cap: Option<Tokens>) {
+    pub(crate) fn recompute_bounds(&mut self, call: &ParsedCall, cap: Option<Tokens>) {
+        self.replace_bounds(call, cap, |_model, _old, _new| true);
+    }
+
+    /// Computes each model's bound with `cap`, and takes it if `is_wanted` given the model's index and both bounds.
+    pub(crate) fn replace_bounds(
+        &mut self,
+        call: &ParsedCall,
+        cap: Option<Tokens>,
+        mut is_wanted: impl FnMut(usize, &CostBound, &CostBound) -> bool,
+    ) {
         for (model, bound) in self.bounds.bounds_mut() {
             let candidate = self.resolved_route.candidates().find(|candidate| candidate.index == *model);
             let Some(candidate) = candidate else { continue };
-            let size = call.size(&candidate.model);
-            let smaller = cap.filter(|cap| size.cap.is_none_or(|given| given > *cap));
             let is_paid = call.has_cost_limit() || self.payers.iter().any(|payer| payer.pays_for(*model));
-            let size = CallSize { cap: smaller.or(size.cap), ..size };
-            *bound = CostBound::of(&size, call.operation(), &candidate.model, is_paid, self.at);
-            // The client set no cap, or a larger one.
-            bound.wire_cap = bound.wire_cap.or(smaller);
+            let size = CallSize { budget_cap: cap, ..call.size(&candidate.model) };
+            let new = CostBound::of(&size, call.operation(), &candidate.model, is_paid, self.at);
+            if is_wanted(*model, bound, &new) {
+                *bound = new;
+            }
         }
+    }
+
+    /// The remaining models that `payer` pays for.
+    pub(crate) fn paid_by<'a>(
+        &'a self,
+        payer: &'a PayingBudget,
+    ) -> impl Iterator<Item = &'a Arc<ModelCandidate>> {
+        self.resolved_route.candidates().filter(|model| self.may_use(model) && payer.pays_for(model.index))
     }
 
     /// Whether an event stream was asked for.
@@ -325,13 +342,8 @@ impl CallRoute {
 
     /// The amount that `payer` holds if the output cap is lowered to `cap`.
     pub(crate) fn hold_at(&self, call: &ParsedCall, payer: &PayingBudget, cap: Tokens) -> Option<Amount> {
-        let paid = self
-            .resolved_route
-            .candidates()
-            .filter(|model| self.may_use(model) && payer.pays_for(model.index));
-        let holds = paid.filter_map(|candidate| {
-            let size = call.size(&candidate.model);
-            let size = CallSize { cap: Some(size.cap.map_or(cap, |given| given.min(cap))), ..size };
+        let holds = self.paid_by(payer).filter_map(|candidate| {
+            let size = CallSize { budget_cap: Some(cap), ..call.size(&candidate.model) };
             CostBound::of(&size, call.operation(), &candidate.model, true, self.at).hold(&payer.budget)
         });
         holds.max()

@@ -81,6 +81,13 @@ impl OpenCall {
         let Some(usage) = self.final_usage(tail).filter(|usage| is_sample && usage.input > Tokens(0)) else {
             return;
         };
+        // A later attempt may have been repaired, and a threshold may have removed the tools.
+        if let Some(conversation) = &self.permit.conversation
+            && self.attempts.count == 1
+            && !self.permit.downgrade.features_off
+        {
+            conversation.record(&self.services.node, &attempt.candidate, bound, usage.input);
+        }
         // Reasoning may be hidden, and a client that left early has not received all the text.
         let is_visible = usage.reasoning == Tokens(0) && tail.outcome == Outcome::Complete;
         let text = self.billing.output.as_ref().filter(|_| is_visible).map(OutputText::estimate);
@@ -88,6 +95,7 @@ impl OpenCall {
         self.services.node.token_counter.calibrate(&attempt.candidate.model.name, |calibration| {
             if bound.predicts_input() && bound.images == 0 {
                 calibration.observe_input(bound.likely, usage.input);
+                calibration.has_other_tokenizer |= bound.input.is_some_and(|most| usage.input > most);
             }
             if let Some(estimated) = text {
                 calibration.observe_output(estimated, usage.output);

@@ -36,6 +36,24 @@ const PREVIOUS_RESPONSE: Wordings = &[
     OTHER_RESOURCE,
 ];
 
+const CAP_NAMES: [&str; 6] = [
+    "max_tokens",
+    "max_completion_tokens",
+    "max_output_tokens",
+    "maxoutputtokens",
+    "max_new_tokens",
+    "maximum tokens",
+];
+const TOO_LARGE: [&str; 7] = [
+    "too large",
+    "exceed",
+    "less than or equal",
+    "must be <=",
+    "cannot be greater",
+    "valid range",
+    "supported range",
+];
+
 /// An upstream's error for a refused request.
 #[derive(Debug)]
 pub struct RefusalText(String);
@@ -66,6 +84,19 @@ impl RefusalText {
     #[must_use]
     pub fn lacks_previous_response(&self) -> bool {
         self.matches(PREVIOUS_RESPONSE)
+    }
+
+    /// Whether the upstream finds the output cap `cap` too large, alone or beside the input.
+    #[must_use]
+    pub fn rejects_cap(&self, cap: u64) -> bool {
+        let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| self.0.contains(phrase));
+        // Such an error finds the cap too small for another field.
+        if has_any(&["min_tokens", "min_new_tokens", "budget"]) {
+            return false;
+        }
+        let quotes_it =
+            self.0.split(|letter: char| !letter.is_ascii_digit()).any(|number| number.parse() == Ok(cap));
+        (quotes_it && has_any(&["context", "max_model_len"])) || (has_any(&CAP_NAMES) && has_any(&TOO_LARGE))
     }
 
     fn matches(&self, wordings: Wordings) -> bool {

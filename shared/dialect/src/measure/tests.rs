@@ -126,3 +126,14 @@ fn input_that_the_body_does_not_show_has_no_bound() {
         assert!(found.is_opaque || found.size.unbounded.is_some(), "{body}");
     }
 }
+
+#[test]
+fn videos_and_documents_in_a_chat_completion_are_media() {
+    let body = json!({"messages": [{"role": "user", "content": [
+        {"type": "video_url", "video_url": {"url": "https://example.com/a.mp4"}},
+        {"type": "document_url", "document_url": "data:application/pdf;base64,AAAA"}]}]});
+    let measured = measure(ClientApi::Openai, body.to_string().as_bytes());
+    let found: Vec<_> = measured.media.iter().map(|part| (part.kind, part.data.is_some())).collect();
+    assert_eq!(found, [(MediaType::Video, false), (MediaType::File, true)]);
+    assert!(!measured.has_unknown);
+}

@@ -3,11 +3,8 @@
 //! A forged header cannot shorten the bound arbitrarily, because rates are capped at [`MAX_BYTES_PER_S`]. Audio that is
 //! not inline has no known duration.
 
-use std::borrow::Cow;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
 
 /// The highest plausible data rate: eight channels of 32 bits at 192 kHz.
 const MAX_BYTES_PER_S: u64 = 192_000 * 8 * 4;
@@ -93,26 +90,6 @@ impl AudioInput {
     }
 }
 
-/// A message's content part, reduced to `input_audio`.
-#[derive(Deserialize)]
-struct Part<'a> {
-    #[serde(borrow)]
-    input_audio: Input<'a>,
-}
-
-/// The `input_audio` object, reduced to the encoded audio.
-#[derive(Deserialize)]
-struct Input<'a> {
-    #[serde(borrow)]
-    data: Cow<'a, str>,
-}
-
-/// Measures one `input_audio` part.
-pub(super) fn measure_part(json: &str) -> AudioInput {
-    let part = serde_json::from_str::<Part<'_>>(json);
-    AudioInput::from_base64(&part.map(|part| part.input_audio.data).unwrap_or_default())
-}
-
 fn is_base64(text: &str) -> bool {
     let known = |byte: u8| byte.is_ascii_alphanumeric() || b"+/-_=\r\n".contains(&byte);
     !text.is_empty() && text.bytes().all(known)
@@ -158,6 +135,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn measure_part(part: &str) -> AudioInput {
+        let part = serde_json::from_str::<serde_json::Value>(part).unwrap_or_default();
+        AudioInput::from_base64(part["input_audio"]["data"].as_str().unwrap_or_default())
+    }
 
     #[test]
     fn uncompressed_wav_is_as_long_as_its_samples() {

@@ -8,10 +8,10 @@ use base::Tokens;
 use json::index::Value;
 
 use super::BadRequestError;
-use super::audio::{self, AudioInput};
+use super::audio::AudioInput;
 use super::request::wrong_type;
-use super::scan::{non_null, optional_string, unique_fields};
 use crate::priced_fields::is_one_hour_cache_control;
+use crate::view::{self, MediaType, PartKind};
 
 /// Tokens that a template may add to a call: a default system prompt, dates, the generation prompt.
 const TEMPLATE_TOKENS: u64 = 256;
@@ -36,6 +36,8 @@ pub struct InputSize {
     pub files: usize,
     /// Bytes of the body taken up by media parts.
     pub media_bytes: usize,
+    /// Bytes of tools' schemas and calls, which a template may print with more spaces.
+    pub structured_bytes: usize,
     /// Whether a message or a part asks to be cached for one hour.
     pub long_cache: bool,
     /// Whether tools are offered.
@@ -80,13 +82,44 @@ impl InputSize {
         if let Some(part) = self.unbounded {
             return Err(part);
         }
-        let media = self.media_token_bound(media)?;
+        Ok(self.text_bound(counted).saturating_add(self.media_token_bound(media)?))
+    }
+
+    /// The part of [`Self::token_bound`] for everything but media.
+    #[must_use]
+    pub fn text_bound(&self, counted: CountedInput) -> Tokens {
         let rest = to_u64(self.bytes.saturating_sub(counted.bytes).saturating_sub(self.media_bytes));
-        // Templates pretty-print tool schemas, which makes them at most about twice as long.
-        let rest =
-            if self.tools { rest.saturating_mul(2).saturating_add(TOOL_TEMPLATE_TOKENS) } else { rest };
+        // Pretty-printing makes JSON at most about twice as long.
+        let for_tools = if self.tools { to_u64(self.structured_bytes) + TOOL_TEMPLATE_TOKENS } else { 0 };
         let counted = counted.tokens.saturating_add(counted.expansion);
-        Ok(counted.saturating_add(media).saturating_add(Tokens(rest.saturating_add(TEMPLATE_TOKENS))))
+        counted.saturating_add(Tokens(rest.saturating_add(for_tools + TEMPLATE_TOKENS)))
+    }
+
+    /// Counts a part other than a message.
+    #[inline]
+    pub(crate) fn add(&mut self, kind: PartKind<'_>, value: Value<'_>) {
+        match kind {
+            PartKind::Structured => self.structured_bytes += value.span().len(),
+            PartKind::Tool(added) => {
+                self.bytes += added;
+                self.structured_bytes += added + value.span().len();
+            }
+            PartKind::Media(kind, data) => {
+                self.media_bytes += value.span().len();
+                match kind {
+                    MediaType::Image => self.images += 1,
+                    MediaType::Audio => {
+                        self.audio =
+                            self.audio.combine(AudioInput::from_base64(&data.string().unwrap_or_default()));
+                    }
+                    MediaType::Video => self.unbounded = Some("content part"),
+                    MediaType::File => self.files += 1,
+                }
+            }
+            PartKind::CacheMark => self.long_cache |= is_one_hour_cache_control(Some(value)),
+            PartKind::Unknown => self.unbounded = Some("content part"),
+            _by_its_bytes => {}
+        }
     }
 
     /// Returns an upper bound on the tokens of all media.
@@ -115,46 +148,13 @@ pub(super) fn measure_messages(bytes: usize, messages: Value<'_>) -> Result<Inpu
     if !messages.is_array() {
         return Err(wrong_type("messages", "an array of messages", messages));
     }
-    let invalid = |what: &str| BadRequestError::field("messages", what.to_owned());
     let mut facts = InputSize { bytes, ..InputSize::default() };
-    let mut is_readable = true;
-    for message in messages.elements() {
-        let [content, cache] = content_and_cache(message).ok_or_else(|| invalid("must hold objects only"))?;
-        facts.messages += 1;
-        facts.long_cache |= is_one_hour_cache_control(cache);
-        for part in content.unwrap_or(Value::ABSENT).elements().filter(|part| part.is_object()) {
-            is_readable &= count_part(part, &mut facts).is_some();
-        }
-    }
-    if facts.messages == 0 {
-        return Err(invalid("is empty; send at least one message"));
-    }
-    if is_readable { Ok(facts) } else { Err(invalid("has a `content` that cannot be read")) }
-}
-
-/// A message's `content` and `cache_control`. A pair in place of a message is left for the upstream to judge.
-fn content_and_cache(message: Value<'_>) -> Option<[Option<Value<'_>>; 2]> {
-    if !message.is_array() {
-        return unique_fields(message, ["content", "cache_control"]);
-    }
-    let mut elements = message.elements();
-    let pair = [elements.next(), elements.next()].map(non_null);
-    elements.next().is_none().then_some(pair)
-}
-
-fn count_part(part: Value<'_>, facts: &mut InputSize) -> Option<()> {
-    let [kind, cache] = unique_fields(part, ["type", "cache_control"])?;
-    facts.long_cache |= is_one_hour_cache_control(cache);
-    match optional_string(kind)?.as_deref() {
-        Some("text" | "refusal") => return Some(()),
-        Some("image_url") => facts.images += 1,
-        Some("input_audio") => facts.audio = facts.audio.combine(audio::measure_part(part.raw())),
-        Some("file") => facts.files += 1,
-        Some(_) | None => {
-            facts.unbounded = Some("content part");
-            return Some(());
-        }
-    }
-    facts.media_bytes += part.span().len();
-    Some(())
+    let mut fault = None;
+    view::visit_messages(messages, &mut |kind, value| match kind {
+        PartKind::Message(_) => facts.messages += 1,
+        PartKind::Malformed(what) => fault = Some(what),
+        other => facts.add(other, value),
+    });
+    let fault = fault.or_else(|| (facts.messages == 0).then_some("is empty; send at least one message"));
+    fault.map_or(Ok(facts), |what| Err(BadRequestError::field("messages", what.to_owned())))
 }

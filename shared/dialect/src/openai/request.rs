@@ -153,6 +153,7 @@ pub fn scan_chat(json: &IndexedJson) -> Result<ScannedRequest, BadRequestError> 
     let messages = non_null(messages).ok_or_else(|| missing_field("messages", "an array of messages"))?;
     let mut facts = input_size::measure_messages(body.len(), messages)?;
     let ([tools, ..], mut priced) = (feature_fields, PricedFields::from_openai(priced));
+    facts.structured_bytes += feature_fields.iter().flatten().map(|field| field.span().len()).sum::<usize>();
     priced.add_chat(tools, web, facts.long_cache);
     let (mut uses, feature_fields) = features::detect(feature_fields, n, &facts);
     facts.tools = uses.tools;

@@ -9,7 +9,9 @@ use std::borrow::Cow;
 use json::IndexedJson;
 use json::index::{JsonKind, Value};
 
-use super::scan::{optional_string, unique_fields};
+use super::scan::unique_fields;
+use crate::ClientApi;
+use crate::view::{self, PartKind};
 
 /// The model input of a call, split by how it can be counted.
 #[derive(Clone, Debug, Default)]
@@ -40,28 +42,15 @@ impl<'a> InputText<'a> {
 /// Extracts the texts of a `POST /v1/chat/completions` body. Ambiguous content is skipped, and so bounded by its bytes.
 #[must_use]
 pub fn chat_texts(json: &IndexedJson) -> InputTexts<'_> {
-    json.root().and_then(read_chat).unwrap_or_default()
-}
-
-fn read_chat(request: Value<'_>) -> Option<InputTexts<'_>> {
     let mut texts = InputTexts::default();
-    let [messages, tools] = unique_fields(request, ["messages", "tools"])?;
-    texts.templated_json.extend(tools.map(Value::raw));
-    for message in messages?.elements() {
-        let [role, content, calls] = unique_fields(message, ["role", "content", "tool_calls"])?;
-        texts.templated_json.extend(calls.map(Value::raw));
-        let Some(content) = content else { continue };
-        if matches!(optional_string(role)?.as_deref(), Some("system" | "developer" | "user" | "assistant")) {
-            texts.contents.extend(as_text(content));
-            let parts = || content.elements().map(|part| unique_fields(part, ["text"]));
-            if parts().all(|fields| fields.is_some()) {
-                texts.contents.extend(parts().flatten().filter_map(|[text]| as_text(text?)));
-            }
-        } else {
-            texts.templated_json.push(content.raw());
+    view::visit(ClientApi::Openai, json, |kind, value| match kind {
+        PartKind::Text(Some(_author)) => texts.contents.extend(as_text(value)),
+        PartKind::Text(None) | PartKind::Structured | PartKind::Tool(_) => {
+            texts.templated_json.push(Value::raw(value));
         }
-    }
-    Some(texts)
+        _other => {}
+    });
+    texts
 }
 
 /// Extracts the texts of any other operation's body.

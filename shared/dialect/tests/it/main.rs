@@ -1,6 +1,7 @@
 //! The package's integration tests, in one executable so that they are linked once.
 
 mod anthropic;
+mod chains;
 mod conversations;
 mod docs;
 mod gemini;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use base::{ModelName, Tokens};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{Request, StatusCode};
@@ -24,12 +25,17 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 const ON_DEMAND_OWNERS: [&str; 2] = ["llama-swap", "organization_owner"];
 const RESIDENT_OWNERS: [&str; 3] = ["vllm", "sglang", "llamacpp"];
 
+/// The places where servers state the context that they run with.
+const CONTEXT_POINTERS: [&str; 4] = ["/max_model_len", "/meta/n_ctx", "/context_length", "/context_window"];
+
 /// What is known of a replica's server. No other lock is taken under its lock.
 #[derive(Debug, Default)]
 pub(crate) struct ServerFacts {
     pub(super) kind: Option<ServerKind>,
     /// Whether it is a program whose HTTP server does not wait for its engine.
     pub(super) answers_while_busy: bool,
+    /// The context that its list of models states.
+    context: Option<Tokens>,
     pub(super) coverage: upstream::ReportCoverage,
     pub(super) adapters: AdapterStates,
     pub(super) check: upstream::CheckTracker,
@@ -67,7 +73,30 @@ impl ServerError {
     }
 }
 
+/// The context in an entry of a server's list of models.
+#[must_use]
+pub fn listed_context(entry: &Value) -> Option<Tokens> {
+    CONTEXT_POINTERS
+        .iter()
+        .find_map(|pointer| entry.pointer(pointer)?.as_u64())
+        .filter(|tokens| *tokens > 0)
+        .map(Tokens)
+}
+
 impl Egress {
+    /// The largest context that the replicas of a model list; `None` if one of those that have answered lists none.
+    #[must_use]
+    pub fn context_of(&self, model: &ModelName) -> Option<Tokens> {
+        let mut largest = None;
+        for member in &self.shared.groups.load().get(model)?.instances {
+            let server = member.server().lock();
+            if server.kind.is_some() {
+                largest = largest.max(Some(server.context?));
+            }
+        }
+        largest
+    }
+
     /// Returns what currently fails at each replica.
     #[must_use]
     pub fn problems(&self) -> Vec<ReplicaProblem> {
@@ -141,6 +170,12 @@ impl EgressState {
         let Some(models) = if_offered(self.list_models(spec).await)?.flatten() else {
             return Ok(ServerKind::Unknown);
         };
+        // A server of one model may list it under another name.
+        let own = models.iter().find(|model| text(model, "id") == spec.upstream_model);
+        member.server().lock().context = own.and_then(listed_context).or_else(|| {
+            let bases = models.iter().filter(|model| text(model, "parent").is_empty());
+            bases.map(listed_context).reduce(|one, other| Some(one?.max(other?)))?
+        });
         let has_owner =
             |owners: &[&str]| models.iter().any(|model| owners.contains(&text(model, "owned_by")));
         member.server().lock().answers_while_busy = has_owner(&RESIDENT_OWNERS);

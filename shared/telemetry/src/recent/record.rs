@@ -129,6 +129,9 @@ pub struct RequestTimeline {
     pub lost: Vec<String>,
     /// How budgets made the request cheaper: `output_cap`, `cheapest_model`, `features_off`, `substitute`.
     pub downgrade: Vec<String>,
+    /// The values of `x-portolan-budget`, such as a lowered output cap.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub budget_notices: Vec<String>,
     /// The hold and the charge of each budget.
     pub holds: Vec<TimelineHold>,
     /// Start time of the price version that was charged; 0 for the initial version, `None` without a price.

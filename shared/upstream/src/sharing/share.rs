@@ -88,6 +88,10 @@ impl Share {
         }
     }
 
+    pub(super) fn restore(&mut self, full_in: Duration, now: Mono) {
+        self.bucket = self.bucket.with_state(self.bucket.limit(), full_in, now);
+    }
+
     /// Gives up the spare capacity of the last lease, and repeats its unanswered asks.
     pub(super) fn start_lease(&mut self, coordinator: &Member, me: &Member, lease: u64) {
         (self.coordinator, self.is_own, self.lease) = (Some(coordinator.clone()), coordinator == me, lease);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use base::{Mono, Tokens};
-use upstream::{AffinityId, PrefixIndex, Speaker};
-use wire::prompt::{PrefixHash, PromptChain};
+use upstream::{AffinityId, PrefixIndex};
+use wire::prompt::{PrefixHash, PromptChain, Speaker};
 
 use crate::workloads::Prompt;
 

@@ -2,7 +2,6 @@
 
 #![cfg(test)]
 
-mod chains;
 mod index;
 mod region;
 mod scheduling;

@@ -1,7 +1,6 @@
 //! Conversations for the simulated region. Prompts consist of blocks, and equal ids stand for equal text.
 
-use upstream::{ChainBuilder, Speaker};
-use wire::prompt::{PromptChain, chain_hash};
+use wire::prompt::{ChainBuilder, PromptChain, Speaker, chain_hash};
 
 pub(crate) const BLOCK_TOKENS: u64 = 128;
 

@@ -46,6 +46,9 @@ pub struct EdgeObservations {
     pub silent_nodes: base::Since<3, BTreeSet<Name>>,
     /// Its bucket, if it has one.
     pub bucket: base::Since<3, Option<Box<crate::stored::BucketStatus>>>,
+    /// The contexts that the servers in its region list, for the models whose output only their context bounds.
+    #[serde(default)]
+    pub contexts: base::Since<4, BTreeMap<ModelName, base::Tokens>>,
 }
 
 /// One edge's view of one pool.
@@ -168,4 +171,7 @@ pub struct PlanMetadata {
     pub returns: BTreeMap<Site, Stamp>,
     /// The replica counts that this edge's driver should run.
     pub desired_replicas: BTreeMap<ModelName, u16>,
+    /// The largest of all edges' [`EdgeObservations::contexts`].
+    #[serde(default)]
+    pub contexts: base::Since<4, BTreeMap<ModelName, base::Tokens>>,
 }

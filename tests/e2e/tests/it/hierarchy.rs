@@ -246,12 +246,12 @@ async fn a_providers_limits_are_held_over_all_edges() {
             _refused => refused.push(answer),
         }
     }
-    // A fifth at once, and the other four as time passes.
-    let earned = host.now().since(begun).as_secs() * 24 / 60 + 1;
+    // A minute's worth at once, and more as time passes.
+    let earned = host.now().since(begun).as_secs() * 30 / 60 + 1;
     assert!(
-        (1..=6 + earned).contains(&served),
+        (30..=30 + earned).contains(&served),
         "{served} served, at most {} were there; {:?}",
-        6 + earned,
+        30 + earned,
         refused.first()
     );
     let first = refused.first().unwrap();

@@ -136,13 +136,17 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
     finish(admin, &done, given).await?;
     if let Some((Value::Object(mut guardrail), text)) = test {
         guardrail.insert("name".to_owned(), json!(name));
-        let result = guardrails::test(admin, &json!({"guardrail": guardrail, "text": text})).await?;
-        let print: fn(String) = if given.report.json { out::stderr_line } else { out::line };
-        print(guardrails::describe_test(&result));
+        test_guardrail(admin, &json!({"guardrail": guardrail, "text": text}), options).await?;
     }
     if noun.is_mcp() && options.is_new && !given.dry_run {
         mcp::offer_tools(admin, &name, options.values("approve").is_some()).await?;
     }
+    Ok(())
+}
+
+async fn test_guardrail(admin: &AdminClient, request: &Value, options: &WriteArgs) -> CliResult {
+    let print: fn(String) = if options.edit.report.json { out::stderr_line } else { out::line };
+    print(guardrails::describe_test(&guardrails::test(admin, request).await?));
     Ok(())
 }
 

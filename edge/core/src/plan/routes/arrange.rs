@@ -40,6 +40,43 @@ impl GroupOrder {
     }
 }
 
+/// Picks targets one at a time, without replacement.
+pub(super) struct TargetOrder<'a> {
+    pub(super) remaining: Vec<&'a ResolvedTarget>,
+    pub(super) strategy: RouteStrategy,
+    pub(super) random: u64,
+}
+
+impl<'a> TargetOrder<'a> {
+    pub(super) fn next(&mut self) -> Option<&'a ResolvedTarget> {
+        if self.remaining.is_empty() {
+            return None;
+        }
+        let at = match self.strategy {
+            RouteStrategy::Ordered => 0,
+            RouteStrategy::Weighted => self.pick_weighted(),
+        };
+        Some(self.remaining.remove(at))
+    }
+
+    /// Picks an index into `remaining` by weight, or the first if all weights are zero.
+    fn pick_weighted(&mut self) -> usize {
+        let total: u64 = self.remaining.iter().map(|target| target.weight).sum();
+        let mut point = self.random.checked_rem(total).unwrap_or(0);
+        self.random = mix(self.random);
+        self.remaining
+            .iter()
+            .position(|target| match point.checked_sub(target.weight) {
+                Some(rest) => {
+                    point = rest;
+                    false
+                }
+                None => true,
+            })
+            .unwrap_or(0)
+    }
+}
+
 /// The inputs of one call to the strategies.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OrderRequest {

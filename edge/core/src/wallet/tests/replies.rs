@@ -24,8 +24,8 @@ fn a_late_grant_for_an_earlier_window_does_not_reopen_it() {
 }
 
 #[test]
-fn remaining_credit_stops_paying_once_central_reports_more_spending_than_the_limit() {
-    for (spent, pays) in [(1_000, true), (1_001, false)] {
+fn remaining_credit_pays_only_for_what_centrals_figure_leaves_of_the_limit() {
+    for (spent, pays) in [(995, true), (996, false), (1_001, false)] {
         let mut wallet = wallet();
         grant(&mut wallet, ONE, 100);
         let reply = GrantRow { spent: Amount(spent), remaining: Amount::ZERO, ..row(ONE, 100) };

@@ -100,9 +100,10 @@ fn completion(json: &IndexedJson) -> Result<ScannedRequest, BadRequestError> {
     scanned.include_usage = stream_options(options, &mut scanned.spans)?;
     scanned.cap = cap("max_tokens", max_tokens)?;
     scanned.priced = PricedFields::from_openai(priced);
-    // With `echo`, a cap of 0 only scores the prompt; one token is the closest substitute.
-    scanned.priced.add_cap("max_tokens", scanned.cap, Some(1));
     scanned.spans.caps = cap_spans([max_tokens, None], [scanned.cap, None]);
+    // With `echo`, a cap of 0 only scores the prompt. It is sent, and held as no cap.
+    scanned.cap.take_if(|cap| cap.0 == 0 && json.get("echo").is_some_and(Value::is_true));
+    scanned.priced.add_cap("max_tokens", scanned.cap, Some(1));
     Ok(scanned)
 }
 

@@ -158,7 +158,10 @@ fn what_was_counted_and_what_images_come_to_at_most_stands_for_their_bytes() {
     assert_eq!(facts.token_bound(counted, each), Ok(Tokens(2 + rest + 2_000 + 256)));
     let tools = text.replace(r#""model""#, r#""tools":[],"model""#);
     let more = (tools.len() - 13 - 2 * image.len()) as u64;
-    assert_eq!(chat(&tools).facts.token_bound(counted, each), Ok(Tokens(2 + 2 * more + 2_000 + 1_024 + 256)));
+    assert_eq!(
+        chat(&tools).facts.token_bound(counted, each),
+        Ok(Tokens(2 + more + "[]".len() as u64 + 2_000 + 1_024 + 256))
+    );
 }
 
 #[test]

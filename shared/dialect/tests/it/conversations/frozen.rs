@@ -130,7 +130,12 @@ fn scan(api: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
             Err(error) => return error.to_string(),
         },
     };
-    let to = DestinationModel { model: &model(target(api).0.dialect), price: None, passthrough: true };
+    let to = DestinationModel {
+        model: &model(target(api).0.dialect),
+        price: None,
+        passthrough: true,
+        max_tool_uses: None,
+    };
     text(&patched) + &shown(priced.filter(body, to, losses).map(Option::unwrap_or_default))
 }
 

@@ -263,6 +263,7 @@ fn node(host: &Host, name: &str) -> NodeContext {
         rng: crate::rng::Rng::new(host),
         masking_keys: Default::default(),
         fingerprints: Default::default(),
+        server_contexts: Arc::default(),
         body_memory: MemoryBudget::new(0),
         stall_monitor: Default::default(),
         lame_duck: AtomicBool::new(false),

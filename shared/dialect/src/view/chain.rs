@@ -6,9 +6,7 @@
 use base::TenantId;
 use json::IndexedJson;
 use json::index::Value;
-use wire::prompt::{PromptChain, chain_name};
-
-use super::builder::{ChainBuilder, Speaker};
+use wire::prompt::{ChainBuilder, PromptChain, Speaker, chain_name};
 
 /// Lists and objects below this depth of a turn are hashed as they are written.
 const MAX_DEPTH: u8 = 5;
@@ -17,7 +15,7 @@ const MAX_VALUES: usize = 1 << 17;
 /// Encoded media counts as this much text at most, which has about as many tokens as an image.
 const MEDIA_BYTES: usize = 4_096;
 /// Claude Code starts its system prompt with this line. It changes with each request, and no model reads it.
-const BILLING_LINE: &[u8] = b"x-anthropic-billing-header:";
+pub(super) const BILLING_LINE: &[u8] = b"x-anthropic-billing-header:";
 
 /// The seed of a tenant's chains.
 #[must_use]

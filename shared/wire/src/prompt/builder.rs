@@ -4,7 +4,7 @@
 //! fifth. The ends of the first and the last turns find a system prompt or a conversation's previous call exactly, and
 //! the prompt's length rounded down to powers of two finds the previous call of a plain text that grows.
 
-use wire::prompt::{PrefixHash, PromptChain, chain_hash};
+use super::{PrefixHash, PromptChain, chain_hash};
 
 const BLOCK_BYTES: usize = 512;
 /// The prefill of a shorter prefix is too fast for a cache to matter.

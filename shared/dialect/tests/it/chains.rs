@@ -1,7 +1,7 @@
 //! The chains of requests in each client API. In a body, `@a` stands for a long text.
 
+use dialect::view::describe_prompt;
 use json::IndexedJson;
-use upstream::describe_prompt;
 use wire::prompt::PromptChain;
 
 /// The start and the end of a first request, and the turns that the second one has between them.

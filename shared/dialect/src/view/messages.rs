@@ -1,8 +1,10 @@
-//! Measures a request of Anthropic's Messages API.
+//! The parts of a request of Anthropic's Messages API.
 
 use json::index::Value;
 
-use super::{DEFINED_TOOL_BYTES, RequestWalk, for_each_item, parse_effort, parse_role, word};
+use super::{
+    DEFINED_TOOL_BYTES, MediaType, PartKind, RequestWalk, for_each_item, parse_effort, parse_role, word,
+};
 use crate::canon::{ChatRole, ReasoningConfig};
 
 /// The API nests blocks no deeper than in a document in a tool result.
@@ -21,10 +23,10 @@ const BOUNDED_TOOLS: [&str; 9] = [
     "web_search_",
 ];
 
-pub(super) fn measure(walk: &mut RequestWalk, body: Value<'_>) {
+pub(super) fn visit<'a>(walk: &mut RequestWalk<'_, 'a>, body: Value<'a>) {
     let [system, messages, tools, thinking, config, container, servers] = walk
         .pick(body, ["system", "messages", "tools", "thinking", "output_config", "container", "mcp_servers"]);
-    walk.found.is_opaque = !container.is_absent() || !servers.is_absent();
+    walk.emit_present(PartKind::ProviderState, &[container, servers]);
     if !system.is_absent() {
         message(walk, ChatRole::System, system);
     }
@@ -37,82 +39,90 @@ pub(super) fn measure(walk: &mut RequestWalk, body: Value<'_>) {
     });
     for_each_item(tools, |item| tool(walk, item));
     let [kind, budget] = walk.pick(thinking, ["type", "budget_tokens"]);
-    walk.found.thinking = match &*word(kind) {
+    let config = match &*word(kind) {
         "disabled" => Some(ReasoningConfig::Off),
         "enabled" => budget.raw().parse().ok().map(ReasoningConfig::Budget),
         "adaptive" => parse_effort(effort).or(Some(ReasoningConfig::Adaptive)),
         _unset => parse_effort(effort),
     };
+    walk.emit(PartKind::Thinking(config), thinking);
 }
 
-fn tool(walk: &mut RequestWalk, tool: Value<'_>) {
+fn tool<'a>(walk: &mut RequestWalk<'_, 'a>, tool: Value<'a>) {
     let [kind, limit] = walk.pick(tool, ["type", "max_uses"]);
     let kind = word(kind);
-    walk.add_tool(tool);
-    if !matches!(&*kind, "" | "custom") {
-        walk.found.is_opaque |= !BOUNDED_TOOLS.iter().any(|known| kind.starts_with(known));
-        walk.found.size.bytes += DEFINED_TOOL_BYTES;
+    let is_defined = !matches!(&*kind, "" | "custom");
+    walk.emit(PartKind::Tool(if is_defined { DEFINED_TOOL_BYTES } else { 0 }), tool);
+    if is_defined && !BOUNDED_TOOLS.iter().any(|known| kind.starts_with(known)) {
+        walk.emit(PartKind::ProviderState, tool);
     }
     if kind.starts_with("web_search") {
-        walk.add_search(limit);
+        walk.emit(PartKind::Search, limit);
     }
 }
 
-fn message(walk: &mut RequestWalk, role: ChatRole, content: Value<'_>) {
+fn message<'a>(walk: &mut RequestWalk<'_, 'a>, role: ChatRole, content: Value<'a>) {
     let mut has_own_content = false;
-    for_each_item(content, |item| {
-        let before = walk.found.size.messages;
-        block(walk, item, Some(role), 0);
-        has_own_content |= walk.found.size.messages == before;
-    });
+    for_each_item(content, |item| has_own_content |= !block(walk, item, Some(role), 0));
     if has_own_content {
-        walk.add_message(role);
+        walk.emit(PartKind::Message(role), Value::ABSENT);
     }
 }
 
-fn nested_blocks(walk: &mut RequestWalk, content: Value<'_>, depth: u8) {
+fn nested_blocks<'a>(walk: &mut RequestWalk<'_, 'a>, content: Value<'a>, depth: u8) {
     if depth < MAX_BLOCK_DEPTH {
-        for_each_item(content, |item| block(walk, item, None, depth + 1));
+        for_each_item(content, |item| {
+            block(walk, item, None, depth + 1);
+        });
     } else {
-        walk.found.size.unbounded = Some("content part");
+        walk.emit(PartKind::Unknown, content);
     }
 }
 
-fn block(walk: &mut RequestWalk, block: Value<'_>, author: Option<ChatRole>, depth: u8) {
+/// Returns whether the block is a message of its own.
+fn block<'a>(walk: &mut RequestWalk<'_, 'a>, block: Value<'a>, author: Option<ChatRole>, depth: u8) -> bool {
     if block.is_string() {
-        return walk.add_text(block, author);
+        walk.emit(PartKind::Text(author), block);
+        return false;
     }
     let [kind, text, content, source, caller, added, reasoning @ ..] = walk.pick(
         block,
         ["type", "text", "content", "source", "caller", "tool", "thinking", "signature", "data"],
     );
     match &*word(kind) {
-        "text" => walk.add_text(text, author),
-        "image" => walk.add_image(source),
+        "text" => walk.emit_present(PartKind::Text(author), &[text]),
+        "image" => {
+            let [data] = walk.pick(source, ["data"]);
+            walk.emit(PartKind::Media(MediaType::Image, data), source);
+        }
         "document" => {
             let [kind, data, content] = walk.pick(source, ["type", "data", "content"]);
             match &*word(kind) {
-                "text" => walk.add_text(data, author.and(Some(ChatRole::User))),
+                "text" => walk.emit_present(PartKind::Text(author.and(Some(ChatRole::User))), &[data]),
                 "content" => nested_blocks(walk, content, depth),
-                _file => walk.add_file(source),
+                _file => walk.emit(PartKind::Media(MediaType::File, data), source),
             }
         }
         "tool_use" => {
             let [caller] = walk.pick(caller, ["type"]);
-            walk.found.is_opaque |= !matches!(&*word(caller), "" | "direct");
-            walk.add_templated(block);
+            if !matches!(&*word(caller), "" | "direct") {
+                walk.emit(PartKind::ProviderState, caller);
+            }
+            walk.emit_present(PartKind::Structured, &[block]);
         }
         // Other APIs have a message for each of these.
         "tool_result" | "mid_conv_system" => {
-            walk.add_message(ChatRole::User);
+            walk.emit(PartKind::Message(ChatRole::User), Value::ABSENT);
             nested_blocks(walk, content, depth);
+            return true;
         }
-        "thinking" | "redacted_thinking" => walk.add_reasoning(&reasoning),
+        "thinking" | "redacted_thinking" => walk.emit_present(PartKind::Reasoning, &reasoning),
         "tool_addition" => {
             let [definition] = walk.pick(added, ["definition"]);
-            walk.found.is_opaque = true;
+            walk.emit(PartKind::ProviderState, block);
             tool(walk, definition);
         }
-        _other => walk.add_opaque(block),
+        _other => walk.emit(PartKind::ProviderContent, block),
     }
+    false
 }

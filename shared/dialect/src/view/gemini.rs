@@ -1,13 +1,9 @@
-//! Measures a request of Gemini's API: for content, a token count or embeddings.
+//! The parts of a request of Gemini's API: for content, a token count or embeddings.
 
 use json::index::Value;
 
-use super::{RequestWalk, for_each_item, letters, parse_effort, parse_role, word};
+use super::{MediaType, PartKind, RequestWalk, for_each_item, letters, parse_effort, parse_role, word};
 use crate::canon::{ChatRole, ReasoningConfig};
-use crate::openai::AudioInput;
-
-/// Base64 characters per token of typical text.
-const ENCODED_BYTES_PER_TOKEN: usize = 5;
 
 /// The tools, besides search, whose own prompt is short. The results of those that the provider runs are held as extras.
 const BOUNDED_TOOLS: [&str; 5] =
@@ -27,7 +23,7 @@ const PART_FIELDS: [&str; 11] = [
     "toolResponse",
 ];
 
-pub(super) fn measure(walk: &mut RequestWalk, body: Value<'_>) {
+pub(super) fn visit<'a>(walk: &mut RequestWalk<'_, 'a>, body: Value<'a>) {
     for nested in request(walk, body) {
         for_each_item(nested, |item| {
             request(walk, item);
@@ -36,7 +32,7 @@ pub(super) fn measure(walk: &mut RequestWalk, body: Value<'_>) {
 }
 
 /// Returns the requests that a token count or a batch of embeddings holds.
-fn request<'a>(walk: &mut RequestWalk, body: Value<'a>) -> [Value<'a>; 2] {
+fn request<'a>(walk: &mut RequestWalk<'_, 'a>, body: Value<'a>) -> [Value<'a>; 2] {
     let [system, contents, embedded, tools, config, cached, nested @ ..] = walk.pick(
         body,
         [
@@ -50,7 +46,7 @@ fn request<'a>(walk: &mut RequestWalk, body: Value<'a>) -> [Value<'a>; 2] {
             "requests",
         ],
     );
-    walk.found.is_opaque |= !cached.is_absent();
+    walk.emit_present(PartKind::ProviderState, &[cached]);
     content(walk, system, Some(ChatRole::System));
     content(walk, embedded, Some(ChatRole::User));
     for_each_item(contents, |item| content(walk, item, None));
@@ -62,23 +58,23 @@ fn request<'a>(walk: &mut RequestWalk, body: Value<'a>) -> [Value<'a>; 2] {
         Ok(tokens) => Some(ReasoningConfig::Budget(tokens)),
         Err(_unset) => (budget.raw() == "-1" || shown.is_true()).then_some(ReasoningConfig::Adaptive),
     };
-    walk.found.thinking = walk.found.thinking.or_else(|| parse_effort(level)).or(by_budget);
+    walk.emit(PartKind::Thinking(parse_effort(level).or(by_budget)), thinking);
     nested
 }
 
-fn tool(walk: &mut RequestWalk, tool: Value<'_>) {
+fn tool<'a>(walk: &mut RequestWalk<'_, 'a>, tool: Value<'a>) {
     for (key, value) in tool.pairs().filter(|(_key, value)| !matches!(value.raw(), "null" | "[]")) {
         let name: Vec<u8> = letters(&word(key)).collect();
-        walk.add_tool(value);
+        walk.emit(PartKind::Tool(0), value);
         if name.starts_with(b"googlesearch") {
-            walk.add_search(Value::ABSENT);
-        } else {
-            walk.found.is_opaque |= !BOUNDED_TOOLS.iter().any(|known| known.as_bytes() == name);
+            walk.emit(PartKind::Search, Value::ABSENT);
+        } else if !BOUNDED_TOOLS.iter().any(|known| known.as_bytes() == name) {
+            walk.emit(PartKind::ProviderState, value);
         }
     }
 }
 
-fn content(walk: &mut RequestWalk, content: Value<'_>, author: Option<ChatRole>) {
+fn content<'a>(walk: &mut RequestWalk<'_, 'a>, content: Value<'a>, author: Option<ChatRole>) {
     let [role, parts] = walk.pick(content, ["role", "parts"]);
     let role = author.unwrap_or_else(|| parse_role(role));
     let mut has_own_content = false;
@@ -86,14 +82,14 @@ fn content(walk: &mut RequestWalk, content: Value<'_>, author: Option<ChatRole>)
         let [text, thought, signature, call, result, inline, file, hosted @ ..] =
             walk.pick(part, PART_FIELDS);
         if thought.is_true() && role == ChatRole::Assistant {
-            walk.add_reasoning(&[text]);
+            walk.emit_present(PartKind::Reasoning, &[text]);
         } else {
-            walk.add_text(text, Some(role));
+            walk.emit_present(PartKind::Text(Some(role)), &[text]);
         }
-        walk.add_reasoning(&[signature]);
-        walk.add_templated(call);
+        walk.emit_present(PartKind::Reasoning, &[signature]);
+        walk.emit_present(PartKind::Structured, &[call]);
         media(walk, [inline, file]);
-        hosted.into_iter().filter(|block| !block.is_absent()).for_each(|block| walk.add_opaque(block));
+        walk.emit_present(PartKind::ProviderContent, &hosted);
         if result.is_absent() {
             has_own_content = true;
         } else {
@@ -101,38 +97,33 @@ fn content(walk: &mut RequestWalk, content: Value<'_>, author: Option<ChatRole>)
         }
     });
     if has_own_content {
-        walk.add_message(role);
+        walk.emit(PartKind::Message(role), Value::ABSENT);
     }
 }
 
-fn tool_result(walk: &mut RequestWalk, result: Value<'_>) {
+fn tool_result<'a>(walk: &mut RequestWalk<'_, 'a>, result: Value<'a>) {
     let [response, parts] = walk.pick(result, ["response", "parts"]);
-    walk.add_message(ChatRole::User);
-    walk.add_templated(response);
+    walk.emit(PartKind::Message(ChatRole::User), Value::ABSENT);
+    walk.emit_present(PartKind::Structured, &[response]);
     for_each_item(parts, |part| {
         let blobs = walk.pick(part, ["inlineData", "fileData"]);
         media(walk, blobs);
     });
 }
 
-fn media(walk: &mut RequestWalk, [inline, file]: [Value<'_>; 2]) {
+fn media<'a>(walk: &mut RequestWalk<'_, 'a>, [inline, file]: [Value<'a>; 2]) {
     for (blob, is_inline) in [(inline, true), (file, false)].into_iter().filter(|(blob, _)| !blob.is_absent())
     {
         let [media_type, data] = walk.pick(blob, ["mimeType", "data"]);
         let data = if is_inline { data } else { Value::ABSENT };
-        match word(media_type).to_ascii_lowercase().split('/').next() {
-            Some("image") => walk.add_image(data),
-            Some("audio") => {
-                let size = &mut walk.found.size;
-                size.audio = size.audio.combine(AudioInput::from_base64(&word(data)));
-                size.media_bytes += data.span().len();
-            }
-            Some("text") if is_inline => {
-                walk.texts.encoded_tokens += data.span().len() / ENCODED_BYTES_PER_TOKEN;
-            }
+        let kind = match word(media_type).to_ascii_lowercase().split('/').next() {
+            Some("image") => PartKind::Media(MediaType::Image, data),
+            Some("audio") => PartKind::Media(MediaType::Audio, data),
+            Some("text") if is_inline => PartKind::EncodedText,
             // A URI without a type may be that of a video.
-            Some("video" | "") => walk.found.size.unbounded = Some("content part"),
-            _document => walk.add_file(data),
-        }
+            Some("video" | "") => PartKind::Media(MediaType::Video, data),
+            _document => PartKind::Media(MediaType::File, data),
+        };
+        walk.emit(kind, data);
     }
 }

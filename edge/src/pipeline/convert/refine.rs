@@ -1,0 +1,268 @@
+//! Tightens the bound on a chat call's input, which costs work that only a short budget justifies.
+//!
+//! Text is bounded by the model's own count of the conversation's last turn plus the bytes that are new, or else by the
+//! tokenizer that its name implies. Images and files are read.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use base::{ModelName, Tokens};
+use dialect::measure::{MeasuredRequest, MediaPart};
+use dialect::openai::CountedInput;
+use dialect::view::MediaType;
+use dialect::view::prefix::{self, PrefixSink, Remainder};
+use edge_core::bound::CostBound;
+use edge_core::plan::ModelCandidate;
+use tokens::Tokenizer;
+use wire::catalog::{Dialect, Model, Operation};
+
+use super::{ParsedCall, large, media};
+use crate::identity::Caller;
+use crate::pipeline::context::NodeContext;
+use crate::reuse::{Fingerprints, ResultKey};
+use crate::tokenize::{CallInput, Sampling};
+
+/// The last turns of a request at which an earlier one may have ended.
+const MAX_PREFIXES: usize = 128;
+/// In a likely cost, input that the provider adds counts as this many tokens for each allowed use of a tool.
+const EXTERNAL_TOKENS_PER_USE: u64 = 16_384;
+/// The starts of the names of OpenAI's models that use `o200k_base`.
+const O200K_MODELS: [&str; 6] = ["gpt-4o", "gpt-4.1", "gpt-5", "o1", "o3", "o4"];
+/// At a provider, audio has at most 32 tokens a second, and no codec takes under 6 kbit/s.
+const MS_PER_AUDIO_TOKEN: u64 = 31;
+const MIN_AUDIO_KBPS: u32 = 6;
+
+/// What a short budget has found out and decided about a call.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Refinement {
+    inputs: BTreeMap<ModelName, RefinedInput>,
+    /// See [`edge_core::bound::CallSize::max_tool_uses`].
+    pub(crate) max_tool_uses: Option<u32>,
+    /// The input of a live session's last turn, with its output.
+    pub(crate) session_input: Tokens,
+    pub(crate) conversation: Option<Arc<Conversation>>,
+    is_tokenized: bool,
+}
+
+/// The bound on the input that a request shows.
+#[derive(Clone, Copy, Debug)]
+struct RefinedInput {
+    /// `None` if a part cannot be read.
+    tokens: Option<Tokens>,
+    /// Whether the provider adds to it, as for a file by address.
+    has_external: bool,
+}
+
+/// Identifies a request's conversation, so that its next turn can use the model's count of it.
+#[derive(Debug)]
+pub(crate) struct Conversation {
+    fingerprints: Fingerprints,
+    digest: blake3::Hash,
+}
+
+/// The hashes of a conversation's prefixes, longest first.
+#[derive(Default)]
+struct Prefixes {
+    hasher: Box<blake3::Hasher>,
+    all: VecDeque<(blake3::Hash, Remainder)>,
+}
+
+impl PrefixSink for Prefixes {
+    fn write(&mut self, bytes: &[u8]) {
+        self.hasher.update(bytes);
+    }
+
+    fn end_turn(&mut self, remainder: Remainder) {
+        self.all.truncate(MAX_PREFIXES - 1);
+        self.all.push_front((self.hasher.finalize(), remainder));
+    }
+}
+
+fn count_key(fingerprints: &Fingerprints, candidate: &ModelCandidate, digest: &blake3::Hash) -> ResultKey {
+    let model = &candidate.model;
+    let names = [model.name.as_str(), model.upstream_name()].map(str::as_bytes);
+    fingerprints.key(&[names[0], names[1], &[model.dialect as u8], digest.as_bytes()])
+}
+
+impl Conversation {
+    /// Keeps the `input` that a model has reported, unless it may have left out a part, such as cached or truncated turns.
+    pub(crate) fn record(
+        &self,
+        node: &NodeContext,
+        candidate: &ModelCandidate,
+        bound: &CostBound,
+        input: Tokens,
+    ) {
+        let key = count_key(&self.fingerprints, candidate, &self.digest);
+        // Providers report cached input, and some model servers do not.
+        let least_percent = if candidate.model.provider.is_some() { 33 } else { 80 };
+        if candidate.model.dialect != Dialect::Ollama && input.0 >= bound.likely.0 / 100 * least_percent {
+            node.token_counter.counts().insert(&self.fingerprints, key, input, 0);
+        }
+    }
+}
+
+impl Refinement {
+    /// The refined bound on a call's input at `model`, or with `max_tool_uses` a generous estimate of what has none.
+    pub(super) fn input(&self, operation: Operation, model: &Model) -> Option<Tokens> {
+        let (known, uses) = if operation == Operation::Realtime {
+            (self.session_input, self.max_tool_uses?.min(1))
+        } else {
+            let input = self.inputs.get(&model.name)?;
+            (input.tokens?, if input.has_external { self.max_tool_uses? } else { 0 })
+        };
+        Some(known.saturating_add(Tokens(u64::from(uses) * EXTERNAL_TOKENS_PER_USE)))
+    }
+}
+
+impl ParsedCall {
+    pub(crate) fn refinement(&self) -> Option<&Refinement> {
+        self.refinement.as_deref()
+    }
+
+    pub(crate) fn update_refinement(&mut self, change: impl FnOnce(&mut Refinement)) {
+        change(self.refinement.get_or_insert_default());
+        self.update_variants();
+    }
+
+    /// Refines the bound at each of the `models`. An implied tokenizer is used only if the call `may_tokenize`.
+    pub(crate) async fn refine(
+        &mut self,
+        node: &NodeContext,
+        caller: &Caller,
+        mut models: Vec<Arc<ModelCandidate>>,
+        may_tokenize: bool,
+    ) -> Option<()> {
+        let done = self.refinement().filter(|done| done.is_tokenized || !may_tokenize);
+        models.retain(|one| {
+            one.model.dialect != Dialect::Mapped
+                && !done.is_some_and(|done| done.inputs.contains_key(&one.model.name))
+        });
+        models.first().filter(|_any| self.operation == Operation::Chat)?;
+        let api = self.form.api;
+        let fingerprints = self.fingerprints(node, caller);
+        let (whole, prefixes) = large::read_with(&node.host, &self.json, move |json| {
+            let mut prefixes = Prefixes::default();
+            prefix::write_prefixes(api, json, &mut prefixes);
+            Ok((MeasuredRequest::of(api, json), prefixes.all))
+        })
+        .await
+        .ok()?;
+        let counter = &node.token_counter;
+        let read =
+            counter.measure_media(&node.host, &self.json, whole.media.clone(), fingerprints.clone()).await;
+        let read = BTreeMap::from_iter(read);
+        for candidate in models {
+            let model = &candidate.model;
+            let earlier = prefixes.iter().find_map(|(digest, remainder)| {
+                let request = fingerprints.as_deref()?;
+                Some((
+                    counter.counts().get(request, count_key(request, &candidate, digest))?,
+                    remainder.clone(),
+                ))
+            });
+            let is_mostly_new = earlier.as_ref().is_none_or(|(_count, rest)| rest.bytes > self.len() / 2);
+            let mut counted = self.input_tokens.counted(model);
+            if may_tokenize && is_mostly_new && implies_o200k(node, model) {
+                counted = self.count_by_o200k(node, fingerprints.clone()).await.unwrap_or_default();
+            }
+            let mut input = self.refined_input(&whole, counted, &read, model);
+            if let Some((tokens, remainder)) = earlier {
+                let measure = move |json: &_| Ok(MeasuredRequest::of_remainder(api, json, &remainder));
+                let rest = large::read_with(&node.host, &self.json, measure).await.ok()?;
+                let mut continued =
+                    self.refined_input(&rest, CountedInput { bytes: 0, tokens, ..counted }, &read, model);
+                // An address may have other content by now.
+                continued.has_external |= whole.media.iter().any(|part| is_by_address(part, model));
+                input = std::cmp::min_by_key(input, continued, |one| {
+                    (one.tokens.is_none(), one.has_external, one.tokens)
+                });
+            }
+            self.refinement.get_or_insert_default().inputs.insert(model.name.clone(), input);
+        }
+        let conversation = fingerprints.zip(prefixes.front()).map(|(request, (digest, _rest))| {
+            Arc::new(Conversation { fingerprints: request.without_body(), digest: *digest })
+        });
+        self.update_refinement(|refinement| {
+            refinement.conversation = conversation;
+            refinement.is_tokenized |= may_tokenize;
+        });
+        Some(())
+    }
+
+    async fn count_by_o200k(
+        &self,
+        node: &NodeContext,
+        fingerprints: Option<Arc<Fingerprints>>,
+    ) -> Option<CountedInput> {
+        let tokenizers = vec![(String::new(), Tokenizer::O200kBase)];
+        let input = CallInput {
+            sampling: Sampling::Adaptive,
+            tokenizers,
+            fingerprints,
+            counts_results: true,
+            ..self.input()
+        };
+        node.token_counter.count_input(&node.host, input).await.0.first_count()
+    }
+
+    /// `read` has the bounds of images and files by the position of their data.
+    fn refined_input(
+        &self,
+        measured: &MeasuredRequest,
+        counted: CountedInput,
+        read: &BTreeMap<usize, Tokens>,
+        model: &Model,
+    ) -> RefinedInput {
+        let size = &measured.size;
+        let by_address = |part: &MediaPart| is_by_address(part, model);
+        let of_part = |part: &MediaPart| {
+            let found = part.data.as_ref().and_then(|span| read.get(&span.start)).copied();
+            match part.kind {
+                MediaType::Image => {
+                    found.filter(|_| counts_pixels(model)).into_iter().chain([model.image_bound()]).min()
+                }
+                MediaType::File => model.file_tokens.or(found),
+                MediaType::Audio => Some(Tokens(0)),
+                MediaType::Video => None,
+            }
+        };
+        let shown = || measured.media.iter().filter(|part| !by_address(part));
+        let audio = shown().any(|part| part.kind == MediaType::Audio).then(|| {
+            let ms = size.audio.max_duration_ms(Some(MIN_AUDIO_KBPS)).filter(|_ms| model.replicas.is_empty());
+            media::token_bounds(size, model).audio.or_else(|| Some(Tokens(ms?.div_ceil(MS_PER_AUDIO_TOKEN))))
+        });
+        let earlier = Tokens((measured.reasoning_bytes + measured.picture_bytes) as u64);
+        let text = size.text_bound(counted).saturating_add(earlier);
+        let tokens =
+            shown().map(of_part).chain(audio).try_fold(text, |sum, part| Some(sum.saturating_add(part?)));
+        let is_expanded = measured.is_opaque || self.priced().has_stored_input();
+        RefinedInput {
+            tokens: tokens.filter(|_tokens| !measured.has_unknown),
+            has_external: measured.media.iter().any(by_address)
+                || (is_expanded && self.can_pass_through(model)),
+        }
+    }
+}
+
+/// Whether the request has only the part's address, and the model has no bound for such a part.
+fn is_by_address(part: &MediaPart, model: &Model) -> bool {
+    part.data.is_none()
+        && part.kind != MediaType::Image
+        && (part.kind != MediaType::File || model.file_tokens.is_none())
+}
+
+fn implies_o200k(node: &NodeContext, model: &Model) -> bool {
+    let name = model.upstream_name().trim_start_matches("openai/");
+    model.tokenizer.is_none()
+        && model.replicas.is_empty()
+        && O200K_MODELS.iter().any(|start| name.starts_with(start))
+        && !node.token_counter.calibration(&model.name).has_other_tokenizer
+}
+
+/// Whether the model counts an image by its pixels, and never scales it up.
+fn counts_pixels(model: &Model) -> bool {
+    let name = model.upstream_name();
+    model.image_tokens.is_none()
+        && (name.contains("claude") || (name.contains("gpt-") && !name.contains("gpt-4o-mini")))
+}
