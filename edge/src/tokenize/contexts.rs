@@ -39,7 +39,8 @@ impl ServerContexts {
     /// Takes the mesh's figures, and returns this region's.
     pub(crate) fn update(&self, catalog: &Catalog, of_mesh: &Contexts, now: Mono) -> Contexts {
         let old = self.known.load();
-        let (mut own, mut known) = (Contexts::new(), BTreeMap::new());
+        let mut own = Contexts::new();
+        let mut known = BTreeMap::new();
         for Model { name, .. } in catalog.models.values().filter(|model| needs_context(model)) {
             let local = self.egress.get().and_then(|egress| egress.context_of(name));
             own.extend(local.map(|context| (name.clone(), context)));

@@ -67,7 +67,8 @@ proptest! {
         }
 
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let (_entered, counting) = (runtime.enter(), TokenCounter::new());
+        let _entered = runtime.enter();
+        let counting = TokenCounter::new();
         let tools = json!([{"type": "function", "function": {"name": "f", "parameters": {"enum": Vec::from_iter(0..50)}}}]);
         let charge = |length: usize| {
             let prompt: String = turns[..length].iter().map(|(role, text)| format!("<|start|>{role}\n{text}<|end|>\n")).collect();
@@ -93,7 +94,8 @@ proptest! {
         requests in prop::collection::vec((prop::collection::vec(0..4_usize, 1..6), "o200k_base|cl100k_base"), 6),
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let (_entered, counting) = (runtime.enter(), TokenCounter::new());
+        let _entered = runtime.enter();
+        let counting = TokenCounter::new();
         for (turns, tokenizer) in requests {
             let body = chat(&turns.iter().map(|nth| texts[*nth].as_str()).collect::<Vec<_>>());
             let input = input(&counting, Operation::Chat, &body, &tokenizer);

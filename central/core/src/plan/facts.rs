@@ -149,7 +149,7 @@ fn store(model: &mut Model, facts: Option<StoredFacts>) -> Option<Arc<StoredFact
 struct FactRequest<'a> {
     /// The model's `catalogue_date`, which marks an export.
     date: Option<&'a str>,
-    /// Its `catalogue_entries`.
+    /// The model's `catalogue_entries`.
     entries: BTreeMap<String, ModelFacts>,
     has_own_operations: bool,
     wildcard: Option<&'a Model>,

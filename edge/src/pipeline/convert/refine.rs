@@ -32,7 +32,7 @@ const O200K_MODELS: [&str; 6] = ["gpt-4o", "gpt-4.1", "gpt-5", "o1", "o3", "o4"]
 const MS_PER_AUDIO_TOKEN: u64 = 31;
 const MIN_AUDIO_KBPS: u32 = 6;
 
-/// What a short budget has found out and decided about a call.
+/// The tighter input bounds and the limit on tool uses of a call under a short budget.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Refinement {
     inputs: BTreeMap<ModelName, RefinedInput>,

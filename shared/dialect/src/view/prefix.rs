@@ -39,7 +39,7 @@ pub struct Remainder {
 pub trait PrefixSink {
     fn write(&mut self, bytes: &[u8]);
 
-    /// What has been written so far ends with a turn.
+    /// Marks the end of a turn in the written prefix.
     fn end_turn(&mut self, remainder: Remainder);
 }
 
