@@ -22,6 +22,7 @@ mod me;
 mod objects;
 mod operators;
 mod presets;
+mod problems;
 mod propagation;
 mod refusal;
 mod regions;
@@ -70,10 +71,9 @@ pub use keys::{
 };
 pub use limits::{LimitDefault, LimitsRequest, LimitsResponse};
 pub use live::{
-    AttentionItem, AttentionKind, AttentionSeverity, LiveCoordinates, LiveEdge, LiveFlow, LiveLink, LiveMark,
-    LiveMarkKind, LiveMember, LiveModel, LiveModelHealth, LiveModelRegion, LivePoint, LiveProvider,
-    LiveRegion, LiveRegionPoint, LiveRegionState, LiveSeries, LiveSpend, LiveSummary, LiveTenant,
-    LiveTraffic,
+    LiveCoordinates, LiveEdge, LiveFlow, LiveLink, LiveMark, LiveMarkKind, LiveMember, LiveModel,
+    LiveModelHealth, LiveModelRegion, LivePoint, LiveProvider, LiveRegion, LiveRegionPoint, LiveRegionState,
+    LiveSeries, LiveSpend, LiveSummary, LiveTenant, LiveTraffic,
 };
 pub use mcp::{
     KeyMcpAccess, McpEdgeRow, McpServerRow, McpServersResponse, McpToolRow, McpToolState,
@@ -86,6 +86,7 @@ pub use presets::{
     CatalogueEntriesResponse, KnownModelsResponse, PresetsResponse, ServerModel, ServerModelsRequest,
     ServerModelsResponse,
 };
+pub use problems::{AttentionItem, AttentionKind, AttentionSeverity, ProblemsResponse};
 pub use propagation::{PropagationResponse, PropagationRow};
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
@@ -384,6 +385,9 @@ pub struct StatusResponse {
     /// Model servers that registered themselves.
     #[serde(default)]
     pub registered_replicas: Vec<RegisteredReplicaRow>,
+    /// The open problems, as in `GET /v1/problems`.
+    #[serde(default)]
+    pub problems: Vec<AttentionItem>,
     /// Models that were verified, or that central verifies by itself.
     #[serde(default)]
     pub verifications: Vec<VerificationRow>,

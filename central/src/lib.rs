@@ -28,6 +28,7 @@ mod live;
 mod metrics;
 pub mod node;
 pub mod oidc;
+mod problems;
 mod publish;
 pub mod receipt_feed;
 mod regions;

@@ -4,17 +4,16 @@
 //! copy of the inputs, from which pure code computes `traffic`, `topology`, `models` and `attention`. Slower `checks`
 //! and the `feeds` of the event stream run only while somebody watches.
 
-mod attention;
-mod checks;
-mod failures;
+pub(crate) mod checks;
+pub(crate) mod failures;
 mod feeds;
 mod history;
-mod models;
-mod snapshot;
+pub(crate) mod models;
+pub(crate) mod snapshot;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod topology;
+pub(crate) mod topology;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -33,7 +32,8 @@ use feeds::Feeds;
 pub(crate) use feeds::SubscribeError;
 use history::History;
 pub(crate) use history::SeriesRange;
-use snapshot::{MeshSnapshot, RunningEdge};
+pub(crate) use snapshot::MeshSnapshot;
+use snapshot::RunningEdge;
 
 /// Interval at which the history looks for changes to mark.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,6 +43,8 @@ const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 const SPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that edges have to apply an epoch before they count as lagging.
 const EPOCH_GRACE: Duration = Duration::from_secs(5);
+/// Maximum number of open problems in a response.
+const MAX_PROBLEMS: usize = 50;
 
 /// Limits a summary's traffic and spend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +65,8 @@ pub(crate) struct LiveView {
     checks: CheckCache,
     feeds: Feeds,
     history: Lock<History>,
+    /// The open problems, which `crate::problems` keeps current.
+    pub(crate) problems: Lock<Arc<[api::AttentionItem]>>,
     stop: StopToken,
 }
 
@@ -83,6 +87,7 @@ impl LiveView {
             checks: CheckCache::default(),
             feeds: Feeds::default(),
             history: Lock::default(),
+            problems: Lock::default(),
             stop: stop.clone(),
         })
     }
@@ -132,7 +137,7 @@ impl LiveView {
         }
     }
 
-    fn snapshot(&self) -> MeshSnapshot {
+    pub(crate) fn snapshot(&self) -> MeshSnapshot {
         let consensus = &self.status.consensus;
         let now = self.host.now();
         let at = consensus.wall();
@@ -149,7 +154,9 @@ impl LiveView {
         let listening = now.since(*self.listening_since.lock());
         let reports = self.regions.reports.lock().clone();
         let failing_models = self.history.lock().failures.failing.clone();
+        let problems = Arc::clone(&self.problems.lock());
         MeshSnapshot {
+            problems,
             usage_failure: self.status.consensus.read(|state| state.usage_store().failure.clone()),
             now,
             at,
@@ -169,6 +176,11 @@ impl LiveView {
             checks: self.checks.latest(),
         }
     }
+}
+
+/// The first problems, and the number of the others.
+pub(crate) fn first_problems(problems: &[api::AttentionItem]) -> (Vec<api::AttentionItem>, usize) {
+    (problems.iter().take(MAX_PROBLEMS).cloned().collect(), problems.len().saturating_sub(MAX_PROBLEMS))
 }
 
 fn millis(span: Duration) -> u64 {

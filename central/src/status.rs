@@ -277,6 +277,7 @@ impl StatusCollector {
                 verifications: Vec::new(),
                 status_feeds: api::StatusFeedRow::all(state),
                 registered_replicas: Vec::new(),
+                problems: Vec::new(),
             };
             (state.shared_catalog(), state.verifications().clone(), status)
         });

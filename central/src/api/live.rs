@@ -13,6 +13,8 @@ use base::{Epoch, ModelName, Name, NanoUsd, NodeId, RegionName, TenantName, Wall
 use serde::{Deserialize, Serialize};
 use wire::regions::SiteName;
 
+use super::AttentionItem;
+
 /// Response to `GET /v1/live`, and the data of each event of `GET /v1/live/events`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LiveSummary {
@@ -252,84 +254,6 @@ pub struct LiveTenant {
     pub name: TenantName,
     /// Requests per second.
     pub rate: f64,
-}
-
-/// The urgency of a problem.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum AttentionSeverity {
-    /// Requests or changes are failing, or capacity is lost.
-    Critical,
-    /// Redundancy is reduced, or requests will fail later.
-    Warning,
-}
-
-/// The type of a problem, which also says what its `subject` names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum AttentionKind {
-    /// The responding node has no contact with a majority. The subject is that node.
-    NoMajority,
-    /// A region is down or unreachable.
-    RegionDown,
-    /// A central node does not answer.
-    MemberUnreachable,
-    /// A central node answers, but does not keep up with the log.
-    MemberLagging,
-    /// A central node cannot connect to a provider, or cannot decrypt a secret. The subject is that node.
-    ProviderUnreachable,
-    /// A clock is wrong or has jumped, or the ledger is ahead. The subject is the central node that found it.
-    Clock,
-    /// An edge does not report, while others of its region do.
-    EdgeSilent,
-    /// An edge has not applied the current epoch.
-    EdgeLagging,
-    /// Two running regions do not hear each other. The subject is the first of them.
-    LinkCut,
-    /// A target is latched. The subject is its site.
-    Latch,
-    /// A provider rejected a key. The subject is the provider.
-    KeySuspended,
-    /// A budget is used up, or nearly.
-    Budget,
-    /// The files of `portolan serve` are not applied. The subject is the responding node.
-    FilesNotApplied,
-    /// The responding node, which leads, cannot read credentials from Vault.
-    VaultFailing,
-    /// The responding node lacks a login or a sealing key that an integration needs.
-    IntegrationUnusable,
-    /// The leader cannot write usage to ClickHouse.
-    UsageNotPublished,
-    /// A replica's health check, metrics, adapter or DNS lookup fails. The subject is its region.
-    Replica,
-    /// A disk hangs, a usage store takes no receipts, or receipts are lost. The subject is the central node that found it.
-    Storage,
-    /// An edge cannot use its region's bucket. The subject is the region.
-    Bucket,
-    /// A model has replicas, and none is ready.
-    ModelDown,
-    /// At least a fifth of a model's requests, and at least three, failed in the last five minutes.
-    ModelFailing,
-}
-
-/// A problem that needs an operator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct AttentionItem {
-    pub severity: AttentionSeverity,
-    pub kind: AttentionKind,
-    /// The name of the affected object.
-    pub subject: String,
-    /// The problem, in one sentence.
-    pub message: String,
-    /// The errors behind the problem, one per line.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub detail: Option<String>,
-    /// The remedy, in one sentence.
-    pub fix: String,
-    /// A command that fixes or diagnoses it.
-    pub command: Option<String>,
-    /// The age of the observation.
-    pub age_ms: u64,
 }
 
 /// Response to `GET /v1/live/series`: the responding node's memory of the whole mesh, which a restart empties.

@@ -26,7 +26,7 @@ const DAY_MS: u64 = 86_400_000;
 
 /// The latest results, and a lock per check so that only one task repeats it.
 #[derive(Debug, Default)]
-pub(super) struct CheckCache {
+pub(crate) struct CheckCache {
     results: Lock<CheckResults>,
     members_turn: tokio::sync::Mutex<()>,
     budgets_turn: tokio::sync::Mutex<()>,
@@ -34,48 +34,48 @@ pub(super) struct CheckCache {
 
 /// The results of the checks that have run. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CheckResults {
-    pub(super) members: Option<Arc<MemberCheck>>,
-    pub(super) budgets: Option<Arc<BudgetCheck>>,
+pub(crate) struct CheckResults {
+    pub(crate) members: Option<Arc<MemberCheck>>,
+    pub(crate) budgets: Option<Arc<BudgetCheck>>,
 }
 
 /// The central nodes' responses to a status request.
 #[derive(Debug)]
-pub(super) struct MemberCheck {
-    pub(super) at: Mono,
-    pub(super) reachable: BTreeMap<Name, bool>,
-    pub(super) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
+pub(crate) struct MemberCheck {
+    pub(crate) at: Mono,
+    pub(crate) reachable: BTreeMap<Name, bool>,
+    pub(crate) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
     /// Provider keys that a node has suspended, wholly or for some model.
-    pub(super) suspended_keys: Vec<api::KeyRow>,
+    pub(crate) suspended_keys: Vec<api::KeyRow>,
 }
 
 /// The budgets that are nearly or wholly spent.
 #[derive(Debug)]
-pub(super) struct BudgetCheck {
-    pub(super) at: Mono,
+pub(crate) struct BudgetCheck {
+    pub(crate) at: Mono,
     /// Names and the percentage spent, highest first.
-    pub(super) low: Vec<(Name, u64)>,
+    pub(crate) low: Vec<(Name, u64)>,
     /// The number of further low budgets.
-    pub(super) omitted: usize,
+    pub(crate) omitted: usize,
 }
 
 /// The cost of the requests since midnight UTC.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SpendSample {
-    pub(super) at: Mono,
-    pub(super) cost: NanoUsd,
-    pub(super) is_partial: bool,
+pub(crate) struct SpendSample {
+    pub(crate) at: Mono,
+    pub(crate) cost: NanoUsd,
+    pub(crate) is_partial: bool,
 }
 
 impl CheckCache {
-    pub(super) fn latest(&self) -> CheckResults {
+    pub(crate) fn latest(&self) -> CheckResults {
         self.results.lock().clone()
     }
 }
 
 impl LiveView {
     /// Repeats the checks whose results have expired. Takes a second if a central node does not answer.
-    pub(super) async fn refresh_checks(&self) {
+    pub(crate) async fn refresh_checks(&self) {
         futures_util::future::join(Box::pin(self.check_members()), self.check_budgets()).await;
     }
 
@@ -134,7 +134,7 @@ impl LiveView {
     }
 
     /// Needs no majority. `None` if the store fails.
-    pub(super) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
+    pub(crate) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
         let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
         let model = filter.model.as_ref().map(|model| (Dimension::Model, model.to_string()));
         let tenant = filter.tenant.as_ref().map(|tenant| (Dimension::Tenant, tenant.to_string()));

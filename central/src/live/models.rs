@@ -42,7 +42,7 @@ pub(super) fn region_load(mesh: &MeshSnapshot, filter: &LiveFilter, region: &Reg
 }
 
 /// Whether regions report on a model's replicas, and none has a ready one. A lost region is a problem of its own.
-pub(super) fn has_no_ready_replica(mesh: &MeshSnapshot, model: &Model) -> bool {
+pub(crate) fn has_no_ready_replica(mesh: &MeshSnapshot, model: &Model) -> bool {
     let regions: BTreeSet<_> = model.replicas.iter().map(|replica| &replica.region).collect();
     let loads = regions.into_iter().filter_map(|region| reported_load(mesh, model, region));
     loads.map(|load| load.replicas).max() == Some(0)

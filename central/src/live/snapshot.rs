@@ -10,7 +10,7 @@ use wire::catalog::Catalog;
 
 use super::checks::CheckResults;
 use super::millis;
-use crate::api::LiveRegionState;
+use crate::api::{AttentionItem, LiveRegionState};
 use crate::consensus::MemberStatus;
 use crate::regions::{EdgeReports, RecentReports};
 
@@ -19,54 +19,56 @@ const FIRST_REPORT_GRACE: Duration = Duration::from_secs(5);
 
 /// The state of the mesh as this node sees it.
 #[derive(Debug)]
-pub(super) struct MeshSnapshot {
+pub(crate) struct MeshSnapshot {
+    /// The problems that are open.
+    pub(crate) problems: Arc<[AttentionItem]>,
     /// Why the leader cannot write usage to ClickHouse.
-    pub(super) usage_failure: Option<String>,
-    pub(super) now: Mono,
-    pub(super) at: WallMs,
-    pub(super) mesh: Name,
-    pub(super) node: Name,
-    pub(super) has_majority: bool,
-    pub(super) leader: Option<NodeId>,
-    pub(super) members: Vec<MemberStatus>,
-    pub(super) catalog: Arc<Catalog>,
-    pub(super) agreed: Arc<RegionsState>,
+    pub(crate) usage_failure: Option<String>,
+    pub(crate) now: Mono,
+    pub(crate) at: WallMs,
+    pub(crate) mesh: Name,
+    pub(crate) node: Name,
+    pub(crate) has_majority: bool,
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) members: Vec<MemberStatus>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) agreed: Arc<RegionsState>,
     /// The newest epoch that every edge should have applied by now.
-    pub(super) due_epoch: Option<Epoch>,
-    pub(super) edges: BTreeMap<Name, RunningEdge>,
-    pub(super) reports: EdgeReports,
+    pub(crate) due_epoch: Option<Epoch>,
+    pub(crate) edges: BTreeMap<Name, RunningEdge>,
+    pub(crate) reports: EdgeReports,
     /// How long this node has run without a pause.
-    pub(super) listening: Duration,
+    pub(crate) listening: Duration,
     /// The models whose requests often fail, each with the share that failed.
-    pub(super) failing_models: Vec<(ModelName, f64)>,
-    pub(super) config_problems: crate::config_health::ConfigProblems,
-    pub(super) checks: CheckResults,
+    pub(crate) failing_models: Vec<(ModelName, f64)>,
+    pub(crate) config_problems: crate::config_health::ConfigProblems,
+    pub(crate) checks: CheckResults,
 }
 
 /// An edge that has registered and not shut down.
 #[derive(Debug)]
-pub(super) struct RunningEdge {
-    pub(super) region: RegionName,
-    pub(super) registered: WallMs,
+pub(crate) struct RunningEdge {
+    pub(crate) region: RegionName,
+    pub(crate) registered: WallMs,
 }
 
 impl MeshSnapshot {
-    pub(super) fn age_ms(&self, at: Mono) -> u64 {
+    pub(crate) fn age_ms(&self, at: Mono) -> u64 {
         millis(self.now.since(at))
     }
 
     /// Whether this node has run long enough for silence to mean a fault.
-    pub(super) fn has_listened(&self) -> bool {
+    pub(crate) fn has_listened(&self) -> bool {
         self.listening >= FIRST_REPORT_GRACE
     }
 
     /// The leader. A node without a majority cannot know it.
-    pub(super) fn leader(&self) -> Option<&MemberStatus> {
+    pub(crate) fn leader(&self) -> Option<&MemberStatus> {
         self.members.iter().find(|member| self.has_majority && Some(member.id) == self.leader)
     }
 
     /// Every region that has nodes, replicas or coordinates.
-    pub(super) fn region_names(&self) -> BTreeSet<&RegionName> {
+    pub(crate) fn region_names(&self) -> BTreeSet<&RegionName> {
         let of_members = self.members.iter().map(|member| &member.node.region);
         let of_edges = self.edges.values().map(|edge| &edge.region);
         let replicas = self.catalog.models.values().flat_map(|model| &model.replicas);
@@ -74,46 +76,46 @@ impl MeshSnapshot {
         of_members.chain(of_edges).chain(of_replicas).chain(self.catalog.regions.0.keys()).collect()
     }
 
-    pub(super) fn edges_in(&self, region: &RegionName) -> Vec<&Name> {
+    pub(crate) fn edges_in(&self, region: &RegionName) -> Vec<&Name> {
         self.edges.iter().filter(|(_name, edge)| edge.region == *region).map(|(name, _edge)| name).collect()
     }
 
     /// The reports of an edge that is not silent.
-    pub(super) fn current(&self, edge: &Name) -> Option<&RecentReports> {
+    pub(crate) fn current(&self, edge: &Name) -> Option<&RecentReports> {
         self.reports.get(edge).filter(|reports| reports.is_current(self.now))
     }
 
     /// The reports of a region's edges that are not silent.
-    pub(super) fn current_in(&self, region: &RegionName) -> Vec<&RecentReports> {
+    pub(crate) fn current_in(&self, region: &RegionName) -> Vec<&RecentReports> {
         self.edges_in(region).into_iter().filter_map(|edge| self.current(edge)).collect()
     }
 
     /// The newest report of a region, however old.
-    pub(super) fn newest_in(&self, region: &RegionName) -> Option<&RecentReports> {
+    pub(crate) fn newest_in(&self, region: &RegionName) -> Option<&RecentReports> {
         let reports = self.edges_in(region).into_iter().filter_map(|edge| self.reports.get(edge));
         reports.max_by_key(|reports| reports.at)
     }
 
     /// Whether an edge should have reported by now, and has not.
-    pub(super) fn is_overdue(&self, edge: &Name) -> bool {
+    pub(crate) fn is_overdue(&self, edge: &Name) -> bool {
         let is_new = |running: &RunningEdge| self.at.since(running.registered) < FIRST_REPORT_GRACE;
         let is_starting = self.reports.get(edge).is_none() && self.edges.get(edge).is_some_and(is_new);
         self.has_listened() && !is_starting && self.current(edge).is_none()
     }
 
     /// The running edges that are overdue.
-    pub(super) fn silent_edges(&self) -> BTreeSet<Name> {
+    pub(crate) fn silent_edges(&self) -> BTreeSet<Name> {
         self.edges.keys().filter(|edge| self.is_overdue(edge)).cloned().collect()
     }
 
     /// The lost regions that an edge does not hear either, according to its `reports`.
-    pub(super) fn lost_to(&self, reports: &RecentReports) -> BTreeSet<&RegionName> {
+    pub(crate) fn lost_to(&self, reports: &RecentReports) -> BTreeSet<&RegionName> {
         let unheard =
             self.agreed.ids.regions().filter(|(_region, site)| reports.latest.silent.contains(*site));
         unheard.map(|(region, _site)| region).filter(|region| is_lost(self.state(region))).collect()
     }
 
-    pub(super) fn state(&self, region: &RegionName) -> LiveRegionState {
+    pub(crate) fn state(&self, region: &RegionName) -> LiveRegionState {
         let edges = self.edges_in(region);
         let site = self.agreed.ids.region(region);
         if edges.is_empty() {
@@ -138,6 +140,6 @@ impl MeshSnapshot {
 }
 
 /// Whether a region in this state has failed.
-pub(super) const fn is_lost(state: LiveRegionState) -> bool {
+pub(crate) const fn is_lost(state: LiveRegionState) -> bool {
     matches!(state, LiveRegionState::Down | LiveRegionState::Unreachable)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::checks::SpendSample;
 use super::snapshot::MeshSnapshot;
 use super::traffic::TrafficSums;
-use super::{LiveFilter, attention, millis, models, rounded, topology};
+use super::{LiveFilter, first_problems, millis, models, rounded, topology};
 use crate::api;
 
 /// The period that a summary's rates cover.
@@ -19,7 +19,7 @@ pub(super) fn build(
 ) -> api::LiveSummary {
     let sums = TrafficSums::of(mesh, filter, WINDOW);
     let links = topology::links(mesh);
-    let (attention, attention_omitted) = attention::items(mesh, &links);
+    let (attention, attention_omitted) = first_problems(&mesh.problems);
     api::LiveSummary {
         at: mesh.at,
         mesh: mesh.mesh.clone(),

@@ -27,6 +27,7 @@ const EDGE: Layers = &[
 const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
+    &["problems"],
     &["live", "integrations", "audit", "expiry", "removal"],
     &["status", "regions", "rollouts", "metrics", "config", "backup", "webhooks"],
     &[

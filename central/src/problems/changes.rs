@@ -1,0 +1,8 @@
+//! Changes of the configuration after which requests fail.
+
+use super::Finding;
+use crate::live::MeshSnapshot;
+
+pub(super) fn find(_mesh: &MeshSnapshot) -> Vec<Finding> {
+    Vec::new()
+}

@@ -1,0 +1,150 @@
+//! A rule's verdict at one instant, and how a cause hides its symptoms.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use base::{ModelName, Name, RegionName, TenantName, WallMs};
+
+use crate::api::{AttentionItem, AttentionKind, AttentionSeverity};
+
+/// How long a finding lasts before it opens a problem, unless its rule says otherwise.
+const OPEN_AFTER: Duration = Duration::from_secs(10);
+
+/// A part of the mesh whose failure causes other failures.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Component {
+    Majority,
+    Region(RegionName),
+    /// The network between a region and some other region.
+    Link(RegionName),
+    Node(Name),
+    Provider(Name),
+    /// The servers of a model.
+    Servers(ModelName),
+    /// The requests to a model.
+    Model(ModelName),
+}
+
+/// Something that is wrong now. Its kind, subject and `instance` identify it over time.
+#[derive(Clone, Debug)]
+pub(super) struct Finding {
+    pub(super) item: AttentionItem,
+    pub(super) instance: String,
+    pub(super) open_after: Duration,
+    pub(super) explains: Vec<Component>,
+    pub(super) depends_on: Vec<Component>,
+}
+
+impl Finding {
+    /// A warning. `cause`, `effect` and `fix` are sentences.
+    pub(super) fn new(
+        kind: AttentionKind,
+        subject: &(impl Display + ?Sized),
+        cause: impl Into<String>,
+        effect: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Self {
+        let item = AttentionItem {
+            severity: AttentionSeverity::Warning,
+            kind,
+            subject: subject.to_string(),
+            message: cause.into(),
+            detail: None,
+            fix: fix.into(),
+            command: None,
+            age_ms: 0,
+            id: String::new(),
+            since: WallMs::default(),
+            until: None,
+            effect: effect.into(),
+            requests: None,
+            tenant: None,
+            models: Vec::new(),
+        };
+        Self {
+            item,
+            instance: String::new(),
+            open_after: OPEN_AFTER,
+            explains: Vec::new(),
+            depends_on: Vec::new(),
+        }
+    }
+
+    pub(super) const fn critical_if(mut self, is_critical: bool) -> Self {
+        if is_critical {
+            self.item.severity = AttentionSeverity::Critical;
+        }
+        self
+    }
+
+    /// Makes the finding standing advice, which is listed and removed at once.
+    pub(super) const fn notice(mut self) -> Self {
+        self.item.severity = AttentionSeverity::Notice;
+        self.open_after(Duration::ZERO)
+    }
+
+    /// Tells apart findings of one kind and subject.
+    pub(super) fn instance(mut self, instance: &(impl Display + ?Sized)) -> Self {
+        self.instance = instance.to_string();
+        self
+    }
+
+    /// Zero suits a recorded fact, which cannot flap.
+    pub(super) const fn open_after(mut self, delay: Duration) -> Self {
+        self.open_after = delay;
+        self
+    }
+
+    /// Sets the start, where the rule knows it. The default is the time of the first finding.
+    pub(super) const fn since(mut self, since: WallMs) -> Self {
+        self.item.since = since;
+        self
+    }
+
+    pub(super) fn evidence(mut self, evidence: impl Into<String>) -> Self {
+        self.item.detail = Some(evidence.into());
+        self
+    }
+
+    /// Sets the command from the arguments of `portolan`. See [`shell_word`].
+    pub(super) fn command(mut self, arguments: impl AsRef<str>) -> Self {
+        self.item.command = Some(format!("portolan {}", arguments.as_ref()));
+        self
+    }
+
+    pub(super) fn requests(mut self, query: impl Into<String>) -> Self {
+        self.item.requests = Some(query.into());
+        self
+    }
+
+    /// Shows the whole finding to the admins of `tenant`, so it must name nothing outside that tenant.
+    pub(super) fn tenant(mut self, tenant: Option<TenantName>) -> Self {
+        self.item.tenant = tenant;
+        self
+    }
+
+    /// Names the models whose clients notice the problem. Tenants that may use them learn only that.
+    pub(super) fn harms(mut self, models: impl IntoIterator<Item = ModelName>) -> Self {
+        self.item.models.extend(models);
+        self
+    }
+
+    /// Hides the other findings that depend on one of `components`.
+    pub(super) fn explains(mut self, components: impl IntoIterator<Item = Component>) -> Self {
+        self.explains.extend(components);
+        self
+    }
+
+    /// Hides this finding while another explains one of `components`.
+    pub(super) fn depends_on(mut self, components: impl IntoIterator<Item = Component>) -> Self {
+        self.depends_on.extend(components);
+        self
+    }
+}
+
+/// Quotes `word` if a shell would change it.
+pub(super) fn shell_word(word: &(impl Display + ?Sized)) -> String {
+    let word = word.to_string();
+    let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_./:@=,".contains(letter));
+    if is_plain && !word.is_empty() { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}

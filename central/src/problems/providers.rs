@@ -1,0 +1,8 @@
+//! Problems of providers and their keys.
+
+use super::Finding;
+use crate::live::MeshSnapshot;
+
+pub(super) fn find(_mesh: &MeshSnapshot) -> Vec<Finding> {
+    Vec::new()
+}
