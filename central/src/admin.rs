@@ -89,7 +89,7 @@ pub(crate) use http::listener::serve;
 pub use http::openapi::openapi;
 pub(crate) use http::rate_limit::RateLimiter;
 use http::routes::Routes;
-pub(crate) use requests::HistogramCache;
+pub(crate) use requests::{HistogramCache, LiveSearches};
 
 /// Maximum size of a request with configuration files, in bytes. `portolan config show` prints about 140 bytes per key or
 /// budget.
@@ -132,6 +132,7 @@ pub(crate) struct AdminState {
     /// One permit for each request that queries other nodes.
     pub(crate) fan_outs: tokio::sync::Semaphore,
     pub(crate) histograms: HistogramCache,
+    pub(crate) live_searches: LiveSearches,
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) bearers: BearerState,
     pub(crate) console: ConsoleState,

@@ -1,6 +1,7 @@
 //! The admin handler that searches requests: in the edges' memory and failure logs, and in the receipts.
 
 mod histogram_cache;
+mod live_searches;
 mod lookup;
 mod merge;
 mod receipts;
@@ -24,9 +25,10 @@ use super::http::extract::QueryParams;
 use super::http::paging::{PAGE_LIMITS, QueryReader};
 use super::http::routes::Routes;
 use super::http::signature::SchemaSource;
-use super::{ActorExtension, ApiResult, SharedState, usage};
+use super::{ActorExtension, AdminState, ApiResult, SharedState, usage};
 use crate::api;
 pub(crate) use histogram_cache::HistogramCache;
+pub(crate) use live_searches::LiveSearches;
 use merge::MergedSearch;
 
 /// The time for an edge to answer a search, including a new connection.
@@ -53,6 +55,10 @@ pub(super) fn routes(routes: &mut Routes) {
         )
         .query::<String>("to", &format!("The latest end of a request: {TIME}. Default: now."))
         .query::<String>("cursor", "The `next` of the previous page.")
+        .query::<bool>(
+            "live",
+            "For a view that polls: accept the result of an equal search of the last two seconds.",
+        )
         .page_limit(PAGE_LIMITS)
         .status(StatusCode::CONFLICT)
         .status(StatusCode::UNPROCESSABLE_ENTITY);
@@ -79,7 +85,22 @@ async fn search(
 ) -> ApiResult<api::RequestsResponse> {
     let reach = by.grants.reach(Permission::ReadUsage);
     let now = admin.host.wall();
-    let query = parse_query(pairs, &reach, now)?;
+    let query = parse_query(pairs.clone(), &reach, now)?;
+    let searching = Box::pin(search_sources(&admin, query, &reach, now));
+    if !pairs.iter().any(|(name, value)| name == "live" && value == "true") {
+        return searching.await.map(Json);
+    }
+    let shared = admin.live_searches.result(pairs, &reach, admin.host.now());
+    let found = shared.get_or_try_init(|| searching).await?;
+    Ok(Json(found.clone()))
+}
+
+async fn search_sources(
+    admin: &AdminState,
+    query: SearchQuery,
+    reach: &Reach,
+    now: WallMs,
+) -> Result<api::RequestsResponse, AdminError> {
     let _permit = admin.begin_fan_out(FEATURE)?;
     // One more row shows whether there is another page.
     let sought = SearchQuery { limit: query.limit + 1, ..query.clone() };
@@ -96,8 +117,8 @@ async fn search(
             merged.add_edge(edge, reply);
         }
     };
-    let ((), matches) = futures_util::future::join(merging, receipts::search(&admin, &sought, now)).await;
-    Ok(Json(merged.finish(matches, &reach)))
+    let ((), matches) = futures_util::future::join(merging, receipts::search(admin, &sought, now)).await;
+    Ok(merged.finish(matches, reach))
 }
 
 fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Result<SearchQuery, AdminError> {
@@ -110,6 +131,7 @@ fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Resu
     let from = from.unwrap_or_else(|| WallMs::from_millis(to.as_millis().saturating_sub(DEFAULT_RANGE_MS)));
     let limit = params.page_limit()?;
     let before = params.take::<SearchCursor>("cursor").map_err(AdminError::into_unprocessable)?;
+    params.take::<bool>("live")?;
     params.finish()?;
     if from > to {
         return Err(AdminError::unprocessable("from: must not be after `to`"));

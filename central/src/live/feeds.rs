@@ -27,8 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a feed's first event waits for today's spend.
 const FIRST_SPEND_TIMEOUT: Duration = Duration::from_millis(200);
 const SPEND_INTERVAL: Duration = Duration::from_secs(2);
-/// The pause after a slow query of spend, as a multiple of its duration.
-const SPEND_BACKOFF: u32 = 20;
+/// The pause after a slow query of spend, as a multiple of its duration, so that few requests compete with one.
+const SPEND_BACKOFF: u32 = 200;
+const MAX_SPEND_INTERVAL: Duration = Duration::from_secs(25);
 
 /// The latest event of a feed; empty before the first.
 type LatestEvent = watch::Sender<Bytes>;
@@ -137,7 +138,7 @@ impl LiveView {
                 sampled.send_replace(Some(sample));
             }
             let backoff = self.host.now().since(started).saturating_mul(SPEND_BACKOFF);
-            self.host.sleep(backoff.max(SPEND_INTERVAL)).await;
+            self.host.sleep(backoff.clamp(SPEND_INTERVAL, MAX_SPEND_INTERVAL)).await;
         }
     }
 

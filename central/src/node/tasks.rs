@@ -102,6 +102,7 @@ impl NodeTasks {
             backup_turn: Arc::default(),
             fan_outs: tokio::sync::Semaphore::new(admin::MAX_FAN_OUTS),
             histograms: admin::HistogramCache::default(),
+            live_searches: admin::LiveSearches::default(),
             rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
             bearers: admin::BearerState::default(),
             console: admin::ConsoleState::new(node.console.as_ref()),

@@ -128,11 +128,14 @@ pub(crate) enum Command {
     Up(Up),
     /// Run a demo model server with an OpenAI-compatible API
     Demo(Demo),
-    /// Show the state of the gateway, its models and its budgets
+    /// Show open problems, and the state of nodes, models and budgets
     Status {
         /// List every row; by default a long list shows only its count and the rows that need attention
         #[arg(long)]
         all: bool,
+        /// Also list the problems that closed in the past week
+        #[arg(long)]
+        history: bool,
         #[command(flatten)]
         report: ReportArgs,
     },

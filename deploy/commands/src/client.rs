@@ -399,8 +399,14 @@ fn no_node_error(tried: &[String], certificates: usize, is_bearer: bool) -> CliE
         });
     }
     let message = format!("no central node is available\n  {}", tried.join("\n  "));
-    CliError::new(ExitReason::Unreachable, message)
-        .hint("check that central is running, and list its nodes with --admin HOST:PORT,…")
+    // No release has an error code for this cause.
+    let lacks_majority =
+        tried.iter().any(|why| why.contains("central has no leader") || why.contains(" majority"));
+    CliError::new(ExitReason::Unreachable, message).hint(if lacks_majority {
+        "start a majority of central's members, which `portolan status` lists; if they are lost for good, run `portolan recover`"
+    } else {
+        "check that central is running, and list its nodes with --admin HOST:PORT,…"
+    })
 }
 
 /// The error for a 503 whose cause is other nodes that did not respond to central.

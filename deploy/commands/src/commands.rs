@@ -27,6 +27,7 @@ mod members;
 pub(crate) mod objects;
 pub(crate) mod operator;
 pub(crate) mod placement;
+pub(crate) mod problems;
 mod receipts;
 mod refusal;
 pub(crate) mod regions;
@@ -55,8 +56,8 @@ use crate::context::{Identity, MeshAccess, resolve};
 use crate::failure::{CliError, CliResult};
 use crate::{environment, node, out};
 
-pub(crate) fn status(report: &ReportArgs, all: bool) -> CliResult {
-    with_admin(&report.reach, |admin| async move { status::show(&admin, report.json, all).await })
+pub(crate) fn status(report: &ReportArgs, all: bool, history: bool) -> CliResult {
+    with_admin(&report.reach, |admin| async move { status::show(&admin, report.json, all, history).await })
 }
 
 pub(crate) fn plan(files: &args::FileArgs, fails_on_drift: bool, report: &ReportArgs) -> CliResult {

@@ -1,19 +1,11 @@
-//! `portolan doctor`: checks a node's file, the directory of `portolan serve` or a running mesh, and gives the fix for
-//! each finding. It changes nothing.
+//! `portolan doctor`: prints central's list of problems, and checks this machine: a node's file or the directory of
+//! `portolan serve`, the clock, and the way to upstreams. It changes nothing.
 
-mod buckets;
 mod cluster;
-mod content_logs;
-mod estimates;
 mod findings;
 mod issuers;
 mod machine;
-mod placement;
-mod relays;
-mod replicas;
-mod storage;
 mod targets;
-mod usage_store;
 
 use crate::args::Doctor;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -55,7 +47,7 @@ async fn examine(arguments: &Doctor) -> Result<Findings, CliError> {
                 "name what to check: --data DIR, --config FILE, --mesh DIR, or --admin and --credentials",
             )
         })?;
-        cluster::check(&host, access, false, &mut findings).await;
+        cluster::check(&host, access, None, &mut findings).await;
     }
     Ok(findings)
 }

@@ -74,7 +74,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Central(arguments) => node::central(&arguments),
         Command::Up(arguments) => up::run(&arguments),
         Command::Demo(arguments) => node::demo(arguments),
-        Command::Status { all, report } => commands::status(&report, all),
+        Command::Status { all, history, report } => commands::status(&report, all, history),
         Command::Plan { files, report } if files.files.is_empty() => commands::regions::plan(&report),
         Command::Plan { files, report } => commands::plan(&files, false, &report),
         Command::Config { command, json } => run_config(command, json),

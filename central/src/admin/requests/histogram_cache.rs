@@ -1,5 +1,5 @@
 //! Reuses the histograms of large searches. A page reads a few receipts, but its histogram counts the whole range, which
-//! every live view and every further page would count again.
+//! every live view and every further page would count again. A refresh therefore counts only the newest intervals.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,6 +14,10 @@ use super::RECEIPTS_TIMEOUT;
 
 /// The age from which one search counts again. The others use the old histogram until that ends or times out.
 const REFRESH_AFTER: Duration = Duration::from_secs(10);
+/// A refresh also counts this long before the previous search, for the receipts that were on their way.
+const OVERLAP_MS: u64 = 10_000;
+/// The interval of full counts, which find the receipts that an outage has delayed.
+const RECOUNT_AFTER: Duration = Duration::from_secs(300);
 /// A complete histogram with fewer receipts is not kept.
 const MIN_RECEIPTS: u64 = 1_000;
 /// The most histograms that are kept. The oldest is evicted.
@@ -32,8 +36,16 @@ struct CachedHistogram {
     histogram: Arc<OnceCell<Histogram>>,
 }
 
-/// The counts, and the time before which they are partial.
-type Histogram = (BTreeMap<WallMs, MatchCounts>, Option<WallMs>);
+#[derive(Clone, Debug)]
+struct Histogram {
+    counts: BTreeMap<WallMs, MatchCounts>,
+    /// The time before which the counts are partial.
+    counted_from: Option<WallMs>,
+    /// The time of the last full count.
+    recounted_at: WallMs,
+    /// The start of the first interval that a refresh counts again.
+    settled_until: WallMs,
+}
 
 impl HistogramCache {
     /// Runs `search` at `store`, which always supplies the page. Ages in the search's range were resolved at `now`.
@@ -43,46 +55,86 @@ impl HistogramCache {
         now: WallMs,
         mut store: impl FnMut(ReceiptSearch) -> F,
     ) -> Result<ReceiptMatches, E> {
-        let histogram = self.get(&search, now);
-        let mut counted = None;
+        let (cell, previous) = self.get(&search, now);
+        let mut is_new = false;
+        let mut page = None;
         let count = async {
-            let found = store(search.clone()).await?;
-            let found = counted.insert(found);
-            Ok::<_, E>((found.counts.clone(), found.counted_from))
+            let histogram = if let Some(previous) = previous {
+                let newest =
+                    ReceiptSearch { from: previous.settled_until, before: None, limit: 1, ..search.clone() };
+                previous.extended(Histogram::of(&store(newest).await?, &search, now), &search)
+            } else {
+                let found = store(search.clone()).await?;
+                Histogram::of(page.insert(found), &search, now)
+            };
+            is_new = true;
+            Ok::<_, E>(histogram)
         };
-        let (counts, counted_from) = histogram.get_or_try_init(|| count).await?.clone();
-        if let Some(found) = counted {
+        let histogram = cell.get_or_try_init(|| count).await?.clone();
+        if is_new {
             let mut entries = self.0.lock();
             entries.retain(|entry| !entry.is_for(&search, now));
-            if is_large(&found) {
-                insert(&mut entries, search, now, histogram);
+            if histogram.is_large() {
+                insert(&mut entries, search.clone(), now, cell);
             }
-            return Ok(found);
         }
-        let page = store(ReceiptSearch { skips_counts: true, ..search }).await?;
-        Ok(ReceiptMatches { counts, counted_from, ..page })
+        let page = match page {
+            Some(page) => page,
+            None => store(ReceiptSearch { skips_counts: true, ..search }).await?,
+        };
+        Ok(ReceiptMatches { counts: histogram.counts, counted_from: histogram.counted_from, ..page })
     }
 
-    /// The search's histogram, or an empty one for the caller that must refresh it.
-    fn get(&self, search: &ReceiptSearch, now: WallMs) -> Arc<OnceCell<Histogram>> {
+    /// The search's histogram. The caller that must refresh it gets an empty one, and the old one if it can be extended.
+    fn get(&self, search: &ReceiptSearch, now: WallMs) -> (Arc<OnceCell<Histogram>>, Option<Histogram>) {
         let mut entries = self.0.lock();
         entries.retain(|entry| distance(entry.searched_at, now) < REFRESH_AFTER + RECEIPTS_TIMEOUT);
         let Some(entry) = entries.iter_mut().find(|entry| entry.is_for(search, now)) else {
             let histogram = Arc::default();
             insert(&mut entries, search.clone(), now, Arc::clone(&histogram));
-            return histogram;
+            return (histogram, None);
         };
         if distance(entry.searched_at, now) >= REFRESH_AFTER && !entry.is_refreshing {
             entry.is_refreshing = true;
-            return Arc::default();
+            let previous = entry.histogram.get().filter(|old| {
+                distance(old.recounted_at, now) < RECOUNT_AFTER
+                    && (search.from..=search.to).contains(&old.settled_until)
+            });
+            return (Arc::default(), previous.cloned());
         }
-        Arc::clone(&entry.histogram)
+        (Arc::clone(&entry.histogram), None)
     }
 }
 
-fn is_large(found: &ReceiptMatches) -> bool {
-    let counts = found.counts.values().flat_map(|counts| [counts.complete, counts.failed]);
-    counts.fold(0, u64::saturating_add) >= MIN_RECEIPTS || found.counted_from.is_some()
+impl Histogram {
+    fn of(found: &ReceiptMatches, search: &ReceiptSearch, now: WallMs) -> Self {
+        let settled = search.to.min(now).as_millis().saturating_sub(OVERLAP_MS);
+        Self {
+            counts: found.counts.clone(),
+            counted_from: found.counted_from,
+            recounted_at: now,
+            settled_until: interval_start(settled, search),
+        }
+    }
+
+    /// Replaces the unsettled intervals with `newest`, and drops those that have left the range.
+    fn extended(mut self, newest: Self, search: &ReceiptSearch) -> Self {
+        let kept = interval_start(search.from.as_millis(), search)..self.settled_until;
+        self.counts.retain(|start, _counts| kept.contains(start));
+        self.counts.extend(newest.counts);
+        self.counted_from = newest.counted_from.max(self.counted_from).filter(|at| *at >= kept.start);
+        self.settled_until = newest.settled_until;
+        self
+    }
+
+    fn is_large(&self) -> bool {
+        let counts = self.counts.values().flat_map(|counts| [counts.complete, counts.failed]);
+        counts.fold(0, u64::saturating_add) >= MIN_RECEIPTS || self.counted_from.is_some()
+    }
+}
+
+fn interval_start(ms: u64, search: &ReceiptSearch) -> WallMs {
+    WallMs::from_millis(ms - ms % search.bucket_ms.max(1))
 }
 
 fn insert(
@@ -140,8 +192,9 @@ mod tests {
         let searched_to = Some((at(second), RequestId(0)));
         let mut counted = false;
         let store = |search: ReceiptSearch| {
-            counted = !search.skips_counts;
-            let counts = counted.then_some((search.to, MatchCounts { complete: stored, failed: 0 }));
+            counted |= !search.skips_counts;
+            let counts =
+                (!search.skips_counts).then_some((search.to, MatchCounts { complete: stored, failed: 0 }));
             let counts = counts.into_iter().collect();
             ready(Ok::<_, ()>(ReceiptMatches { searched_to, counts, ..ReceiptMatches::default() }))
         };
@@ -159,6 +212,32 @@ mod tests {
             let cache = HistogramCache::default();
             let poll = |second| total(&cache, last_minute(second), second, least + second) - least;
             assert_eq!([100, 109, 110, 112, 200, 70].map(poll), expected);
+        }
+    }
+
+    #[test]
+    fn a_refresh_reads_only_the_newest_receipts_and_agrees_with_a_full_count() {
+        let cache = HistogramCache::default();
+        // A hundred requests end each second, and their receipts arrive three seconds later.
+        let count = |search: &ReceiptSearch, now: u64| {
+            let mut counts = BTreeMap::<WallMs, MatchCounts>::new();
+            for ended in (0..now - 3).map(at).filter(|ended| *ended >= search.from) {
+                counts.entry(interval_start(ended.as_millis(), search)).or_default().complete += 100;
+            }
+            counts
+        };
+        for second in (100..=420).step_by(10) {
+            let mut read_s = 0;
+            let store = |search: ReceiptSearch| {
+                read_s += if search.skips_counts { 0 } else { search.to.since(search.from).as_secs() };
+                ready(Ok::<_, ()>(ReceiptMatches {
+                    counts: count(&search, second),
+                    ..ReceiptMatches::default()
+                }))
+            };
+            let found = cache.search(last_minute(second), at(second), store).now_or_never().unwrap().unwrap();
+            assert_eq!(found.counts, count(&last_minute(second), second));
+            assert_eq!(read_s, if second % 300 == 100 { 60 } else { 20 }, "at {second}");
         }
     }
 

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use central::api::{
-    LatchRow, RegionsResponse, SiteLatchRequest, SiteOrderRequest, SiteReturnRequest, TrafficPlanResponse,
+    AttentionItem, AttentionKind, AttentionSeverity, LatchRow, RegionsResponse, SiteLatchRequest,
+    SiteOrderRequest, SiteReturnRequest, TrafficPlanResponse,
 };
 use serde::Serialize;
 use wire::regions::SiteName;
 
-use super::{placement, print_json, with_admin};
+use super::{placement, print_json, problems, with_admin};
 use crate::args::ReportArgs;
 use crate::args::regions::{EvacuateArgs, RegionsCommand};
 use crate::failure::CliResult;
@@ -23,21 +24,7 @@ pub(crate) fn run(command: RegionsCommand) -> CliResult {
         send_order(&region, verb, &SiteOrderRequest { for_s: Some(seconds), force }, &report)
     };
     match command {
-        RegionsCommand::Regions(report) => with_admin(&report.reach, |admin| async move {
-            let regions = admin.get("/v1/regions").await?;
-            show(
-                &regions,
-                &[sites_table(&regions), load_table(&regions), headroom_table(&regions)],
-                report.json,
-            )?;
-            if !report.json
-                && let Ok(now) = admin.get("/v1/placement").await
-                && let Some(models) = placement::status::describe_models(&now, placement::status::MAX_ROWS)
-            {
-                out::raw(&format!("\n{models}"));
-            }
-            Ok(())
-        }),
+        RegionsCommand::Regions(report) => list(&report),
         RegionsCommand::AddRegions(options) => add::run(&options),
         RegionsCommand::Drain(options) => evacuate("drain", options),
         RegionsCommand::Shift(options) => evacuate("shift", options),
@@ -50,6 +37,47 @@ pub(crate) fn run(command: RegionsCommand) -> CliResult {
         }
         RegionsCommand::Placement(command) => placement::run(command),
     }
+}
+
+fn list(report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        let mut regions: RegionsResponse = admin.get("/v1/regions").await?;
+        if report.json {
+            return print_json(&regions);
+        }
+        let mut open = problems::fetch(&admin, false).await.map(|list| list.problems).unwrap_or_default();
+        open.retain(|item| item.severity != AttentionSeverity::Notice && item.tenant.is_none());
+        for (site, row) in regions.sites.iter_mut().filter(|(_site, row)| row.state == "up") {
+            if let Some(state) = open.iter().find_map(|item| impaired_state(site, item)) {
+                state.clone_into(&mut row.state);
+            }
+        }
+        show(&regions, &[sites_table(&regions), load_table(&regions), headroom_table(&regions)], false)?;
+        if let Ok(now) = admin.get("/v1/placement").await
+            && let Some(models) = placement::status::describe_models(&now, placement::status::MAX_ROWS)
+        {
+            out::raw(&format!("\n{models}"));
+        }
+        for item in &open {
+            out::line("");
+            problems::print(item);
+        }
+        Ok(())
+    })
+}
+
+/// The state that a problem gives to a site which is in service.
+fn impaired_state(site: &SiteName, item: &AttentionItem) -> Option<&'static str> {
+    let (name, state) = match (site, item.kind) {
+        (SiteName::Provider(name), AttentionKind::ProviderFailing) => (name.as_str(), "failing"),
+        (SiteName::Provider(name), AttentionKind::KeySuspended) => (name.as_str(), "degraded"),
+        (SiteName::Region(name), AttentionKind::RegionDown) => (name.as_str(), "down"),
+        (SiteName::Region(name), AttentionKind::Replica | AttentionKind::Bucket) => {
+            (name.as_str(), "degraded")
+        }
+        _unrelated => return None,
+    };
+    (item.subject == name).then_some(state)
 }
 
 pub(crate) fn plan(report: &ReportArgs) -> CliResult {

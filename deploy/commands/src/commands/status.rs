@@ -1,25 +1,72 @@
-//! `portolan status`: nodes and links, epochs, models, budgets.
+//! `portolan status`: problems, nodes and links, epochs, models, budgets.
 
 mod certificates;
 mod registered;
 mod summary;
 mod verification;
 
+use std::collections::BTreeMap;
+
 use base::{Name, Unit, WindowId};
 use central::api::{
-    BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, RegionsResponse, StatusResponse,
+    AttentionItem, BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, RegionsResponse, SiteRow,
+    StatusResponse,
 };
+use serde::Serialize;
+use wire::regions::SiteName;
 
+use super::problems;
 use crate::client::AdminClient;
 use crate::failure::CliResult;
 use crate::out::{self, Table, utc};
 use summary::OmittedRows;
 
-pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliResult {
+/// The output of `status --json`.
+#[derive(Serialize)]
+struct StatusReport<'a> {
+    #[serde(flatten)]
+    status: &'a StatusResponse,
+    drains: Vec<Drain<'a>>,
+    /// The past week's problems, with `--history`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    closed: Option<&'a [AttentionItem]>,
+}
+
+/// A site that an operator has taken out of service.
+#[derive(Serialize)]
+struct Drain<'a> {
+    site: &'a SiteName,
+    ends_in_s: u64,
+}
+
+pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool, history: bool) -> CliResult {
     let mut status: StatusResponse = admin.get("/v1/status").await?;
-    if as_json {
-        return super::print_json(&status);
+    let sites = admin.get::<RegionsResponse>("/v1/regions").await.map(|all| all.sites).unwrap_or_default();
+    let list = match problems::fetch(admin, history).await {
+        Err(error) if history => return Err(error),
+        // The first release has no list.
+        listed => listed.ok(),
+    };
+    if let Some(list) = &list {
+        status.problems.clone_from(&list.problems);
     }
+    let closed = list.as_ref().filter(|_list| history).map(|list| list.closed.as_slice());
+    if as_json {
+        return super::print_json(&StatusReport { status: &status, drains: drains(&sites), closed });
+    }
+    if let Some(list) = &list {
+        problems::print_open(list);
+        if closed.is_some_and(<[AttentionItem]>::is_empty) {
+            out::line("no problem closed in the past week");
+        }
+        list.closed.iter().for_each(problems::print);
+        out::line("");
+    }
+    print_state(status, &sites, all);
+    Ok(())
+}
+
+fn print_state(mut status: StatusResponse, sites: &BTreeMap<SiteName, SiteRow>, all: bool) {
     let leader = status.leader.as_ref().map_or("none", Name::as_str);
     // The nodes inside one healthy, upgraded `portolan serve` need no attention.
     let is_brief = !all
@@ -42,13 +89,16 @@ pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliRe
             names.join(", ")
         ));
     }
-    if let Ok(regions) = admin.get::<RegionsResponse>("/v1/regions").await {
-        print_drains(&regions);
+    for Drain { site, ends_in_s } in drains(sites) {
+        let minutes = ends_in_s.div_ceil(60);
+        out::line(format_args!(
+            "{site} is drained for {minutes} min more, or until `portolan regions resume {site}`"
+        ));
     }
     let summary = if all { OmittedRows::default() } else { OmittedRows::shorten(&mut status) };
     if !is_brief {
         section("central", &members_table(&status.members, status.leader.as_ref()));
-        section("edges", &edges_table(&status.edges));
+        section("edges", &edges_table(&status.edges, sites));
     }
     section(
         "missing tokenizers (byte counts are used as upper bounds for their models)",
@@ -64,21 +114,14 @@ pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliRe
     section("status feeds", &verification::feeds_table(&status.status_feeds));
     let omitted: &[&str] = if is_brief { &super::budgets::LEASE_COLUMNS } else { &[] };
     section("budgets", &budgets_table(&status.budgets).without(omitted));
-    section("provider keys", &keys_table(&status.keys));
+    section("provider keys", &keys_table(&status.keys, &status.problems));
     section("provider keys, per model", &key_models_table(&status.keys));
     out::raw(&summary.text());
-    Ok(())
 }
 
-fn print_drains(regions: &RegionsResponse) {
-    for (site, row) in &regions.sites {
-        if let (Some(left_s), "draining" | "out") = (row.order_ends_s, row.state.as_str()) {
-            let minutes = left_s.div_ceil(60);
-            out::line(format_args!(
-                "{site} is drained for {minutes} min more, or until `portolan regions resume {site}`"
-            ));
-        }
-    }
+fn drains(sites: &BTreeMap<SiteName, SiteRow>) -> Vec<Drain<'_>> {
+    let drained = sites.iter().filter(|(_site, row)| matches!(row.state.as_str(), "draining" | "out"));
+    drained.filter_map(|(site, row)| Some(Drain { site, ends_in_s: row.order_ends_s? })).collect()
 }
 
 fn is_serving_alone(edge: &EdgeRow) -> bool {
@@ -119,13 +162,16 @@ pub(super) fn members_table(members: &[MemberRow], leader: Option<&Name>) -> Tab
     table
 }
 
-fn edges_table(edges: &[EdgeRow]) -> Table {
+fn edges_table(edges: &[EdgeRow], sites: &BTreeMap<SiteName, SiteRow>) -> Table {
     let heading = ["node", "region", "address", "state", "attached to", "epoch", "requests", "build"];
     let mut table = Table::new(&heading);
     for edge in edges {
+        // An edge serves and reports without a session, as when central has no majority.
+        let is_reporting = sites.values().any(|row| row.edges.contains(&edge.name));
         let state = match (edge.left, &edge.attached_to, edge.draining) {
             (true, _attached, _draining) => "left",
             (false, None, _draining) if edge.expired => "expired",
+            (false, None, _draining) if is_reporting => "running",
             (false, None, _draining) => "unavailable",
             (false, Some(_central), true) => "draining",
             (false, Some(_central), false) => "serving",
@@ -193,18 +239,24 @@ fn models_table(models: &[ModelRow]) -> Table {
 }
 
 /// One row per key and central node: each node knows a key's state only from its own calls.
-fn keys_table(keys: &[KeyRow]) -> Table {
+fn keys_table(keys: &[KeyRow], open: &[AttentionItem]) -> Table {
     let mut table = Table::new(&["provider", "key", "node", "weight", "requests", "state"]);
     let mut rows: Vec<_> = keys.iter().collect();
     rows.sort_by_key(|row| (&row.provider, &row.key, &row.node));
     for row in rows {
+        let is_failing =
+            row.suspended_ms.or(row.paced_ms).is_none() && problems::is_failing(open, &row.provider);
         table.row(vec![
             row.provider.to_string(),
             row.key.to_string(),
             row.node.to_string(),
             row.weight.to_string(),
             row.outstanding.to_string(),
-            key_state(row.suspended_ms, row.paced_ms, "paced"),
+            if is_failing {
+                "failing".to_owned()
+            } else {
+                key_state(row.suspended_ms, row.paced_ms, "paced")
+            },
         ]);
     }
     table
@@ -252,7 +304,7 @@ fn budgets_table(budgets: &[BudgetRow]) -> Table {
     let heading = ["budget", "scope", "window", "limit", "spent", "at edges", "remaining", "reserved"];
     let mut table = Table::new(&heading);
     for budget in budgets {
-        let of = |value: base::Amount| amount(budget.unit, value.0.into());
+        let of = |value: base::Amount| rounded_amount(budget.unit, value.0.into());
         table.row(vec![
             budget.name.to_string(),
             budget.scope.clone(),
@@ -265,6 +317,14 @@ fn budgets_table(budgets: &[BudgetRow]) -> Table {
         ]);
     }
     table
+}
+
+/// Formats an amount. Money is rounded to cents, or to two digits below ten cents.
+fn rounded_amount(unit: Unit, value: u128) -> String {
+    const CENT_EXPONENT: u32 = 7;
+    let exponent = value.checked_ilog10().unwrap_or(0).saturating_sub(1).min(CENT_EXPONENT);
+    let step = if unit == Unit::NanoUsd { 10_u128.pow(exponent) } else { 1 };
+    amount(unit, (value + step / 2) / step * step)
 }
 
 /// Formats an amount exactly, with its unit.
@@ -305,6 +365,13 @@ mod tests {
         assert_eq!(amount(Unit::NanoUsd, 12_500_000_001), "$12.500000001");
         assert_eq!(amount(Unit::NanoUsd, 0), "$0.00");
         assert_eq!(amount(Unit::Tokens, 7), "7 tokens");
+    }
+
+    #[test]
+    fn only_money_is_rounded_and_never_to_zero() {
+        let shown = [2_499_999_999, 3_149_000, 1, 0].map(|nano| rounded_amount(Unit::NanoUsd, nano));
+        assert_eq!(shown, ["$2.50", "$0.0031", "$0.000000001", "$0.00"]);
+        assert_eq!(rounded_amount(Unit::Tokens, 12_345), "12345 tokens");
     }
 
     #[test]

@@ -78,7 +78,7 @@ fn print(storage: &StorageResponse) {
 }
 
 /// Names a gap's entries, and its period as far as it is known.
-pub(crate) fn describe_gap(gap: &GapRow) -> String {
+fn describe_gap(gap: &GapRow) -> String {
     let time = |word: &str, at: Option<WallMs>| {
         at.map(|at| format!(" {word} {}", utc(at.as_millis()))).unwrap_or_default()
     };

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use base::Role;
+use central::api::AttentionKind;
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshEndpoint, NodeCredentials};
 use runtime::Host;
 use settings::{HostPort, ValueKind};
@@ -153,7 +154,14 @@ pub(super) async fn serve_directory(
             findings.ok(Area::Configuration, format!("process {} is an edge at {}", info.pid, info.url));
         }
         Ok(Some(info)) if is_running => {
+            let access = MeshAccess {
+                admin: info.admin.clone(),
+                identity: Identity::Certificate(info.operator.clone()),
+                members: None,
+            };
+            cluster::check(host, access, Some(&state.region), findings).await;
             match &info.reload_error {
+                Some(_why) if findings.lists(AttentionKind::FilesNotApplied) => {}
                 Some(why) => findings.problem(
                     Area::Configuration,
                     format!("the files are not applied, so the last configuration serves: {why}"),
@@ -163,12 +171,6 @@ pub(super) async fn serve_directory(
                     findings.ok(Area::Configuration, format!("process {} serves at {}", info.pid, info.url));
                 }
             }
-            let access = MeshAccess {
-                admin: info.admin.clone(),
-                identity: Identity::Certificate(info.operator.clone()),
-                members: None,
-            };
-            cluster::check(host, access, true, findings).await;
         }
         Ok(None) | Err(_) if is_running => {
             findings.problem(Area::Reachability, "the gateway has not finished starting", "see its log");
