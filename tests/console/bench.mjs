@@ -14,8 +14,11 @@ const ACTIVE_KEYS = Math.ceil(KEYS / 10);
 const [FIRST_PAINT_MS, LIST_MS] = [1000, 300];
 /** The p99 latency with open consoles may exceed that without them by this factor, plus a millisecond, for noise. */
 const P99_FACTOR = 1.25;
+/** The searches that the open consoles follow. */
+const TAILS = ["", "tenant:tenant-0", "outcome:failed"];
 const PAGES = [
   "#/mesh",
+  "#/problems",
   "#/requests",
   "#/requests?q=tenant:tenant-7+outcome:failed",
   "#/spend",
@@ -121,7 +124,7 @@ async function imitateConsole(mesh, cookie, index, signal) {
   const read = (route) => fetch(mesh.url + route, { headers: { cookie }, signal }).then((response) => (response.ok ? response.arrayBuffer() : Promise.reject(new Error(`${route}: ${response.status}`))));
   const tail = async () => {
     await pause((index * 2000) / CONSOLES);
-    for (;;) await read("v1/requests?from=15m&limit=50").then(() => pause(2000, null, { signal }));
+    for (;;) await read(`v1/requests?q=${TAILS[index % TAILS.length]}&from=15m&live=true&limit=50`).then(() => pause(2000, null, { signal }));
   };
   await Promise.all([read("v1/live/events"), tail()]).catch((error) => signal.aborted || check("an open console is served", false, error.message));
 }
@@ -136,7 +139,8 @@ async function measureInterference(mesh, edge, cookie) {
     await Promise.all(consoles);
   }
   const [before, after] = [quantile(quiet, 0.5), quantile(watched, 0.5)];
-  figure(`p99 of requests with ${CONSOLES} open consoles`, after, "ms", "<=", before * P99_FACTOR + 1, `${before.toFixed(1)} ms without`);
+  const note = `${after.toFixed(1)} ms with them, ${before.toFixed(1)} ms without`;
+  figure(`p99 with ${CONSOLES} open consoles, less 1 ms, to p99 without`, (after - 1) / before, "x", "<=", P99_FACTOR, note);
 }
 
 const [mesh, upstream] = [new Mesh(), await startUpstream()];

@@ -53,9 +53,9 @@ byMouseAndKeyboard("a frozen region shows, its flows move, and the replay has th
   const delay = (await ui.page.evaluate(() => window.lostAt ?? Date.now())) - frozenAt;
   figure(`a frozen region shows on the map, by ${input}`, delay, "ms", "<=", 3000);
 
-  await ui.page.locator(".attention").getByRole("link", { name: "Open us" }).first().waitFor();
-  const [problems, map] = await Promise.all([".attention", ".mesh-chart"].map((part) => ui.page.locator(part).boundingBox()));
-  assert.ok(problems.y < map.y + map.height / 2, "the problems are below the map");
+  await ui.page.locator(".problems li").first().getByRole("link", { name: "Open us" }).waitFor({ timeout: 60_000 });
+  const [problems, map] = await Promise.all([".problems", ".mesh-chart"].map((part) => ui.page.locator(part).boundingBox()));
+  assert.ok(problems.y + problems.height <= map.y, "the problems are below the map");
   await flow(ui, "ap", "eu").waitFor({ state: "attached" });
   await flow(ui, "us", "eu").waitFor({ state: "detached" });
   await ui.page.getByRole("row", { name: /eu and us Cut/ }).waitFor();

@@ -8,6 +8,7 @@ const permits = (permission) => () => can(permission) && !isKeyHolder();
 const PAGES = [
   { name: "mesh", title: "Overview", icon: "overview", group: "", visible: isOperator },
   { name: "overview", title: "Overview", group: "", visible: () => isKeyHolder() || (can("read_usage") && !isOperator()) },
+  { name: "problems", title: "Problems", icon: "warn", group: "", visible: permits("read_usage") },
   { name: "requests", title: "Requests", group: "", visible: permits("read_usage") },
   { name: "spend", title: "Spend", group: "", visible: permits("read_usage") },
   { name: "playground", title: "Playground", group: "", visible: permits("change_config") },

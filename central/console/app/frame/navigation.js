@@ -41,9 +41,11 @@ function MeshHealth() {
     return () => void (readOnlyReason.value = "");
   }, [reason]);
   if (!summary || stale) return html`<div class="mesh-health"><${Status} tone=${summary || error ? "warn" : "idle"}>${summary || error ? "No live data" : "Connecting"}<//></div>`;
-  const problems = summary.attention.length + summary.attention_omitted;
-  const tone = summary.attention[0]?.severity === "critical" ? "bad" : problems ? "warn" : "ok";
-  return html`<a class="mesh-health" href=${href("mesh")}>
+  const incidents = summary.attention.filter(({ severity }) => severity !== "notice");
+  // Notices come last, so only notices are omitted after one.
+  const problems = incidents.length + (incidents.length === summary.attention.length ? summary.attention_omitted : 0);
+  const tone = incidents.some(({ severity }) => severity === "critical") ? "bad" : problems ? "warn" : "ok";
+  return html`<a class="mesh-health" href=${href("problems")}>
     <${Status} tone=${tone}>${problems ? fmt.plural(problems, "problem") : "No problems"}<//>
     ${summary.regions.length > 1 && html`<span class="muted small clip">${summary.mesh} · ${fmt.plural(summary.regions.length, "region")}</span>`}
   </a>`;

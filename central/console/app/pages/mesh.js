@@ -2,12 +2,12 @@
 import { html, useRef, useState } from "../vendor.js";
 import { fmt, loadStyles, now, route, setQuery, useLive, useLoad } from "../lib.js";
 import { Age, ErrorNotice, Filters, Loading, Notice, Page, SelectChip, Stat, Stats, Status } from "../ui.js";
-import { Attention, ProblemDetails } from "./mesh/attention.js";
 import { MeshMap } from "./mesh/map.js";
 import { Replay, useSeries } from "./mesh/replay.js";
 import { failureShare, liveScene, pastScene } from "./mesh/scene.js";
 import { SetupSteps, useSetupSteps } from "./mesh/setup.js";
 import { FlowTable, LinkTable, ProviderTable, RegionTable } from "./mesh/tables.js";
+import { TopProblems } from "./problems/list.js";
 
 await loadStyles("pages/mesh.css");
 
@@ -48,7 +48,7 @@ function Mesh() {
   <//>`;
   return html`<${Page} title="Overview" subtitle=${summary && html`<${Subtitle} ...${{ summary, point, stale, received }} />`} actions=${filters}>
     ${stale && html`<${Notice} tone="warn" title="These figures are stale">${live.error?.message} The console keeps trying to reconnect.<//>`}
-    ${summary && html`<${ProblemDetails} summary=${summary} />`}
+    ${summary && html`<${TopProblems} items=${summary.attention} omitted=${summary.attention_omitted} />`}
     ${steps?.slice(0, -1).some(({ done }) => !done) && html`<${SetupSteps} steps=${steps} />`}
     ${!summary && (live.error ? html`<${ErrorNotice} error=${live.error} />` : html`<${Loading} />`)}
     ${at && !point && history.loaded && dragged === null && html`<${Notice}>This node has no record of ${fmt.dateTime(Number(at))}, so the map is live.<//>`}
@@ -57,15 +57,12 @@ function Mesh() {
     scene &&
     html`<div class="stack mesh ${stale && !point ? "stale" : ""}" aria-busy=${!live.summary && !stale}>
       <${Headline} ...${{ summary, scene, point }} trend=${filtered ? [] : history.points.filter((one) => one.at <= moment).slice(-TREND_POINTS)} />
-      <div class="mesh-top ${summary.attention.length ? "troubled" : ""}">
-        ${summary.attention.length > 0 && html`<${Attention} summary=${summary} stale=${stale} />`}
-        <div class="mesh-chart">
-          <${MeshMap} scene=${scene} />
-          <${Replay} history=${history} end=${summary.at} point=${point} onDrag=${setDragged} onChoose=${(/** @type {number | undefined} */ at) => (setQuery({ at }), setDragged(null))} />
-        </div>
+      <div class="mesh-chart">
+        <${MeshMap} scene=${scene} />
+        <${Replay} history=${history} end=${summary.at} point=${point} onDrag=${setDragged} onChoose=${(/** @type {number | undefined} */ at) => (setQuery({ at }), setDragged(null))} />
       </div>
       <div class="mesh-details">
-        <${RegionTable} scene=${scene} />${!summary.attention.length && html`<${Attention} summary=${summary} stale=${stale} />`}
+        <${RegionTable} scene=${scene} />
         <${FlowTable} scene=${scene} />
         <div class="stack"><${ProviderTable} scene=${scene} /><${LinkTable} scene=${scene} /></div>
       </div>

@@ -5,6 +5,7 @@ import { Age, Button, Empty, LoadError, Loaded, Page, Section, SelectChip } from
 import { BudgetList } from "./budgets/bar.js";
 import { KeyHolder } from "./overview/key-holder.js";
 import { Prices } from "./overview/prices.js";
+import { TopProblems } from "./problems/list.js";
 import { RequestTable } from "./requests/rows.js";
 import { SpendChart, SpendGaps, SpendStats } from "./spend/report.js";
 import { NewKey } from "./tenants/create.js";
@@ -29,6 +30,8 @@ function TenantHome({ tenant }) {
   const [adding, setAdding] = useState(false);
   /** @type {Resource<Api.SpendReport>} */
   const spend = useApi("/v1/spend", { tenant, since: "30d", by: "model", time_zone: fmt.ownZone, limit: 10, partial: true }, { every: 15_000 });
+  /** @type {Resource<Api.ProblemsResponse>} */
+  const open = useApi("/v1/problems", {}, { every: 5000 });
   const q = `tenant:${tenant}`;
   /** @type {Paged<Api.RequestRow, Api.RequestsResponse>} */
   const recent = usePaged("/v1/requests", { q, from: "24h" }, { items: "requests", limit: 6 });
@@ -39,6 +42,7 @@ function TenantHome({ tenant }) {
     <${Button} kind="primary" icon="plus" needs="change_config" onClick=${() => setAdding(true)}>New key<//>`;
   const isPartial = !!(recent.data?.unresponsive.length || recent.data?.withheld.length);
   return html`<${Page} title=${tenant} subtitle="Your spend, budgets and models" actions=${actions}>
+    ${!spend.error && html`<${LoadError} source=${open} />`}<${TopProblems} items=${open.data?.problems} omitted=${open.data?.omitted} />
     <${Loaded} source=${spend}>${(/** @type {Api.SpendReport} */ report) => html`<${SpendGaps} report=${report} /><${SpendStats} report=${report} period="30 days" />`}<//>
     <div class="grid-2">
       <${Section} title="Spend per day" actions=${html`<a href=${href("spend", { tenant, range: "30d" })}>All spend</a>`}>

@@ -75,7 +75,7 @@ export default function Requests() {
   // An age is resolved by central's clock, and moves with each poll.
   const period = isFixed ? { from: range.from, to: range.to } : { from: range.name };
   /** @type {Paged<Api.RequestRow, Api.RequestsResponse>} */
-  const found = usePaged("/v1/requests", { q, ...period }, { items: "requests", every: live && !id ? TAIL_INTERVAL_MS : undefined });
+  const found = usePaged("/v1/requests", { q, ...period, live: live || undefined }, { items: "requests", every: live && !id ? TAIL_INTERVAL_MS : undefined });
   useEffect(() => {
     document.addEventListener("paste", openPasted);
     return () => document.removeEventListener("paste", openPasted);

@@ -3,6 +3,7 @@ import { html, useState } from "../vendor.js";
 import { apiUrl, command, fmt, href, isOperator, ownTenants, route, setQuery, usePaged } from "../lib.js";
 import { Button, Chip, CopyCommand, Empty, Filters, Meter, Page, SearchBox, SelectChip, Table, Tabs } from "../ui.js";
 import { BillCheck, CurrencyDialog } from "./spend/dialogs.js";
+import { Minutes } from "./spend/minutes.js";
 import { PeriodPicker, narrowPeriod, periodText, spendPeriod } from "./spend/period.js";
 import { Receipts } from "./spend/receipts.js";
 import { CHARTED_ROWS, SpendChart, SpendGaps, SpendStats, changeText, moneyIn, rowName } from "./spend/report.js";
@@ -36,6 +37,7 @@ const DIMENSIONS = {
 const VIEWS = [
   { value: "", label: "Breakdown" },
   { value: "receipts", label: "Charges" },
+  { value: "minutes", label: "By the minute" },
 ];
 
 /** Splits `label:team` into its kind and its name, which is empty for other dimensions. @param {string} dimension */
@@ -60,7 +62,7 @@ function optionOf(parameter, value) {
 function GroupBy({ by, dimensions }) {
   const { kind, name } = partsOf(by);
   /** @param {string} by */
-  const choose = (by) => setQuery({ by, view: "" });
+  const choose = (by) => setQuery({ by, view: route.peek().query.view === "minutes" ? "minutes" : "" });
   return html`<${SelectChip} label="By" all=${null} value=${kind} options=${dimensions.map((value) => ({ value, label: DIMENSIONS[value] }))} onValue=${choose} />
     ${["label", "tag"].includes(kind) &&
     html`<${SearchBox} label="Name, such as team" value=${name} onValue=${(/** @type {string} */ name) => choose(name ? `${kind}:${name}` : kind)} />`}`;
@@ -142,15 +144,19 @@ export default function Spend() {
   // Receipts get the bounds of the totals, so that they add up to them.
   const bounds = report && { since: new Date(report.since).toISOString(), until: new Date(report.until).toISOString() };
   const options = Object.entries({ ...named, user_hash, by, ...bounds }).flatMap(([name, value]) => (value ? optionOf(name, value) : []));
+  const chips = html`<${GroupBy} by=${chosen} dimensions=${dimensions} />
+    ${Object.entries(filters).map(([name, value]) => html`<${Chip} label=${titleOf(name)} value=${value} onRemove=${() => setQuery({ [name]: undefined })} />`)}`;
+  const tabs = html`<${Tabs} key="views" label="Views" value=${view} options=${VIEWS} onValue=${(/** @type {string} */ view) => setQuery({ view, request: undefined })} />`;
+  if (view === "minutes") {
+    return html`<${Page} title="Spend" subtitle="The last hour">
+      <${Filters}>${chips}<//>${tabs}<${Minutes} title=${titleOf(by)} currency=${report?.currency} ...${{ selection, filters, by }} />
+    <//>`;
+  }
   return html`<${Page} title="Spend" subtitle=${report ? subtitle(report, period.zone) : "Cost by any dimension"} actions=${html`<${Actions} query=${{ ...named, user_hash, ...period.api, by }} currency=${report?.currency} />`}>
-    <${Filters}>
-      <${GroupBy} by=${chosen} dimensions=${dimensions} />
-      ${Object.entries(filters).map(([name, value]) => html`<${Chip} label=${titleOf(name)} value=${value} onRemove=${() => setQuery({ [name]: undefined })} />`)}
-      <span class="grow" /><${PeriodPicker} />
-    <//>
+    <${Filters}>${chips}<span class="grow" /><${PeriodPicker} /><//>
     ${report && html`<${SpendGaps} report=${report} /><${SpendStats} report=${report} />`}
     ${!!report?.rows.length && !filters.cache && by !== "tag" && html`<${SpendChart} report=${report} height=${220} zone=${period.zone} onSelect=${narrowPeriod} />`}
-    <${Tabs} label="Views" value=${view} options=${VIEWS} onValue=${(/** @type {string} */ view) => setQuery({ view, request: undefined })} />
+    ${tabs}
     ${view === "receipts" && bounds
       ? html`<${Receipts} query=${{ ...selection, ...bounds }} currency=${report?.currency} onClose=${() => setQuery({ request: undefined })} />`
       : html`<${Breakdown} source=${source} filters=${filters} />

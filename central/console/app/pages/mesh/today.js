@@ -3,10 +3,10 @@ import { html } from "../../vendor.js";
 import { fmt, href, now, useApi, usePaged } from "../../lib.js";
 import { Age, LoadError, Loaded, Meter, Page, Section, Stat, Stats, Table, TimeChart } from "../../ui.js";
 import { BudgetList } from "../budgets/bar.js";
+import { TopProblems } from "../problems/list.js";
 import { OUTCOME_SERIES, RequestTable } from "../requests/rows.js";
 import { SpendGaps, moneyIn, rowName } from "../spend/report.js";
 import { Setup, useChatModels } from "../tenants/setup.js";
-import { Attention, ProblemDetails } from "./attention.js";
 import { SetupSteps, useSetupSteps } from "./setup.js";
 
 const POLL = { every: 10_000 };
@@ -16,12 +16,10 @@ const HOUR = 3_600_000;
 /** @param {{live: import("../../lib/live.js").Live & {summary: Api.LiveSummary}}} props */
 export function Today({ live: { summary, at, connected } }) {
   const steps = useSetupSteps();
-  const problems = html`<div class="panel today-problems"><${Attention} summary=${summary} stale=${!connected} /></div>`;
   return html`<${Page} title="Overview" subtitle="Today, ${fmt.day(now.value)}" actions=${!connected && html`<${Age} at=${at} staleAfter=${3000} />`}>
-    <${ProblemDetails} summary=${summary} />
+    <${TopProblems} items=${summary.attention} omitted=${summary.attention_omitted} />
     ${!!steps?.length && html`<${SetupSteps} steps=${steps} />`}
     ${steps?.[0]?.done && steps[1].tenant && html`<${FirstClient} tenant=${steps[1].tenant} />`}
-    ${summary.attention.length > 0 && problems}
     ${steps && (steps[0]?.done ?? true) && html`<${Traffic} />`}
   <//>`;
 }

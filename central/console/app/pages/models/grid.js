@@ -40,10 +40,10 @@ export function HealthGrid(table) {
 /** @param {{provider?: string | number, attention?: Api.AttentionItem[]}} props */
 function ProviderCell({ provider, attention = [] }) {
   if (!provider) return html`<div class="models-cell none"><span class="sr-only">No provider</span></div>`;
-  const rejected = attention.some(({ kind, subject }) => kind === "key_suspended" && subject === provider);
-  return html`<div class="models-cell ${rejected ? "degraded" : "provider"}">
+  const problem = attention.find(({ kind, subject }) => ["key_suspended", "provider_failing"].includes(kind) && subject === provider);
+  return html`<div class="models-cell ${problem ? "degraded" : "provider"}">
     <span class="models-name"><${Icon} name="provider" /><span class="clip">${provider}</span></span>
-    ${rejected && html`<span class="small"><${Status} tone="warn">A key is rejected<//></span>`}
+    ${problem && html`<span class="small"><${Status} tone="warn">${problem.kind === "key_suspended" ? "A key is rejected" : "Failing"}<//></span>`}
   </div>`;
 }
 

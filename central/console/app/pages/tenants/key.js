@@ -1,10 +1,11 @@
 // One key: its state, budgets and limits, and its pause, rotation and revocation.
 import { html, useState } from "../../vendor.js";
 import { ObjectActions, isInFiles } from "../../editor.js";
-import { api, command, fmt, href, path, refresh, useAction, useApi } from "../../lib.js";
+import { api, command, fmt, href, path, useApi } from "../../lib.js";
 import { Age, Button, Drawer, Empty, Facts, FormDialog, Loaded, Section, Status, toast } from "../../ui.js";
 import { BudgetList } from "../budgets/bar.js";
 import { limitsText } from "./objects.js";
+import { PauseKey } from "./pause.js";
 import { RotateKey } from "./secret.js";
 
 const EXPIRY_WARNING_MS = 7 * 86_400_000;
@@ -24,20 +25,6 @@ export const ownerOf = ({ tenant, app }) => (app === "default" ? tenant : `${ten
 export function lastUse({ last_used }) {
   if (last_used == null) return "Never";
   return Date.now() - Number(last_used) < 120_000 ? "Just now" : fmt.ago(last_used);
-}
-
-/** Pauses or resumes a key at once, because either is undone with one click. @param {{row: Api.ApiKeyRow, quiet?: boolean}} props */
-export function PauseKey({ row: { name, state }, quiet }) {
-  const pauses = state === "active";
-  const verb = pauses ? "Pause" : "Resume";
-  const action = useAction(() =>
-    api.post("/v1/set", { kind: "key", names: [name], fields: [`paused=${pauses}`], note: `${verb} key ${name}` }).then(
-      () => (toast(pauses ? `${name} is paused. Its requests are refused until you resume it.` : `${name} works again.`), refresh()),
-      (error) => toast(error.faults?.[0]?.what ?? error.message, "bad"),
-    ),
-  );
-  if (!pauses && state !== "paused") return null;
-  return html`<${Button} small kind=${quiet ? "quiet" : undefined} icon=${pauses ? "pause" : "play"} needs="change_config" aria-label="${verb} ${name}" busy=${action.busy} onClick=${action.run}>${verb}<//>`;
 }
 
 /** @param {{row: Api.ApiKeyRow, onClose: () => void}} props */

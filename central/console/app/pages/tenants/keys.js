@@ -3,7 +3,8 @@ import { html } from "../../vendor.js";
 import { fmt, href, route, setQuery, useDebounced, usePaged } from "../../lib.js";
 import { Chip, Empty, Filters, SearchBox, SelectChip, Table } from "../../ui.js";
 import { amount, parseAmount } from "../budgets/amounts.js";
-import { KeyDrawer, KeyState, PauseKey, lastUse, ownerOf } from "./key.js";
+import { KeyDrawer, KeyState, lastUse, ownerOf } from "./key.js";
+import { PauseKey } from "./pause.js";
 import { limitsText, shownName } from "./objects.js";
 
 /** The budget that was created with a key, such as "$25.00 per month". @param {Api.ApiKeyRow} row */
