@@ -124,6 +124,7 @@ pub(crate) struct AdminState {
     pub(crate) webhooks: Arc<crate::webhooks::Webhooks>,
     pub(crate) regions: Arc<RegionScheduler>,
     pub(crate) live: Arc<LiveView>,
+    pub(crate) problems: Arc<crate::problems::ProblemList>,
     /// Held while large files are parsed, which takes about thirty times their size in memory, and during
     /// `delete` and `set`.
     pub(crate) large_files: tokio::sync::Mutex<()>,

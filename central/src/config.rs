@@ -517,7 +517,7 @@ mesh = "127.0.0.1:7001"
         let kafka = config.kafka.unwrap();
         assert_eq!(
             (kafka.topic.as_str(), kafka.tls, config.webhooks[0].events.len()),
-            ("portolan.receipts", true, 7)
+            ("portolan.receipts", true, 9)
         );
         assert_eq!(config.retention.unexported_to_kafka, Some(Duration::from_secs(7 * DAY_S)));
         for (lines, expected) in [

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use runtime::Lock;
+use serde::{Deserialize, Serialize};
 
 /// Maximum length of a problem's description, in characters.
 const MAX_CHARS: usize = 2_000;
@@ -12,7 +13,7 @@ const MAX_CHARS: usize = 2_000;
 pub struct ConfigHealth(Arc<Lock<ConfigProblems>>);
 
 /// The description of each problem that a node has.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ConfigProblems {
     /// The reason why the files of `portolan serve` are not applied.
     pub(crate) files: Option<String>,
@@ -41,6 +42,7 @@ impl ConfigHealth {
     }
 }
 
-fn shortened(text: &str) -> String {
+/// Cuts `text` to the length of a description.
+pub(crate) fn shortened(text: &str) -> String {
     text.chars().take(MAX_CHARS).chain(text.chars().nth(MAX_CHARS).map(|_more| '…')).collect()
 }

@@ -1,8 +1,8 @@
 //! The live view of the mesh (`docs/design/diagnostics.md`): summaries, their event stream, and a day of history.
 //!
 //! Every node gets every edge's reports, so any node answers alone, and nothing here is replicated. A `snapshot` is a
-//! copy of the inputs, from which pure code computes `traffic`, `topology`, `models` and `attention`. Slower `checks`
-//! and the `feeds` of the event stream run only while somebody watches.
+//! copy of the inputs, from which pure code computes `traffic`, `topology` and `models`. Slower inputs come
+//! from `checks`. The `feeds` of the event stream run only while somebody watches.
 
 pub(crate) mod checks;
 pub(crate) mod failures;
@@ -12,7 +12,7 @@ pub(crate) mod models;
 pub(crate) mod snapshot;
 mod summary;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod topology;
 mod traffic;
 
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Mono, Name, TenantName, WallMs};
+use central_core::ReplicatedState;
 use runtime::{Host, JoinError, Lock, StopToken};
 
 use crate::api;
@@ -155,8 +156,18 @@ impl LiveView {
         let reports = self.regions.reports.lock().clone();
         let failing_models = self.history.lock().failures.failing.clone();
         let problems = Arc::clone(&self.problems.lock());
+        let nodes = consensus.read(ReplicatedState::nodes);
+        let directory = self.status.links.endpoint().directory().current();
         MeshSnapshot {
             problems,
+            level: consensus.read(ReplicatedState::level),
+            nodes: nodes.iter().map(|node| (node.name.clone(), node.clone())).collect(),
+            awaited_edges: consensus.read(|state| state.ledger().awaited_edges().iter().cloned().collect()),
+            certificates: crate::acme::status_rows(&consensus.read(ReplicatedState::acme), at),
+            node_validity: directory
+                .issuer
+                .as_ref()
+                .map(|terms| Duration::from_secs(terms.validity_s.into())),
             usage_failure: self.status.consensus.read(|state| state.usage_store().failure.clone()),
             now,
             at,
@@ -183,7 +194,7 @@ pub(crate) fn first_problems(problems: &[api::AttentionItem]) -> (Vec<api::Atten
     (problems.iter().take(MAX_PROBLEMS).cloned().collect(), problems.len().saturating_sub(MAX_PROBLEMS))
 }
 
-fn millis(span: Duration) -> u64 {
+pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -14,7 +14,7 @@ use central_core::ledger::LedgerRow;
 use central_core::{EdgeNode, ReplicatedState};
 use futures_util::future::join_all;
 use mesh::{FrameSender, MeshConnection, MeshError, PeerLinks};
-use runtime::Host;
+use runtime::{Host, Lock};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, BudgetScope, Catalog, Model};
 use wire::control::{EdgeHealth, MissingTokenizer, NodeAddr, StreamPurpose};
@@ -26,6 +26,8 @@ use crate::consensus::{Consensus, MemberStatus, RaftStatus};
 use crate::ledger_scan;
 use crate::relay::ProviderRelay;
 use crate::sessions::EdgeSessions;
+use crate::usage::clickhouse::ExportStatus;
+pub(crate) use problems::OwnFindings;
 
 /// Timeout of a status request to another central node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,6 +41,21 @@ pub(crate) struct StatusCollector {
     pub(crate) links: PeerLinks,
     pub(crate) relay: ProviderRelay,
     pub(crate) config_health: crate::config_health::ConfigHealth,
+    pub(crate) listener_certificates: telemetry::metrics::CertificateMetrics,
+    pub(crate) export: tokio::sync::watch::Receiver<ExportStatus>,
+    /// The nodes that this one does not hear, which the live view keeps current.
+    pub(crate) silent_nodes: Arc<Lock<Option<BTreeSet<Name>>>>,
+}
+
+/// What the central nodes that answer know.
+#[derive(Debug, Default)]
+pub(crate) struct MemberViews {
+    pub(crate) findings: BTreeMap<Name, OwnFindings>,
+    /// The health of the attached edges.
+    pub(crate) edges: BTreeMap<Name, EdgeHealth>,
+    /// The tokenizers that those edges lack.
+    pub(crate) missing_tokenizers: Vec<(Name, MissingTokenizer)>,
+    pub(crate) keys: Vec<api::KeyRow>,
 }
 
 /// One central node's view of itself and its edges.
@@ -53,7 +70,7 @@ struct NodeView {
     keys: Vec<KeyView>,
     /// Sent in a frame after the view, which older builds do not read.
     #[serde(skip)]
-    findings: problems::OwnFindings,
+    findings: OwnFindings,
 }
 
 /// State of a provider's key at one central node.
@@ -217,29 +234,31 @@ impl StatusCollector {
         api::MembersResponse { leader: raft_status.leader, members }
     }
 
-    /// The members, and the state of the provider keys at those that answer.
-    pub(crate) async fn members_and_keys(&self) -> (Vec<api::MemberRow>, Vec<api::KeyRow>) {
-        let (members, views) = self.gather(&self.consensus.status()).await;
-        (members, views.into_iter().flat_map(|(_central, view)| view.keys).map(key_row).collect())
+    /// Asks every member.
+    pub(crate) async fn views(&self) -> MemberViews {
+        let (rows, views) = self.gather(&self.consensus.status()).await;
+        let mut all = MemberViews::default();
+        for (row, (member, view)) in rows.into_iter().filter(|row| row.reachable).zip(views) {
+            all.findings.insert(member, OwnFindings { problems: row.problems, ..view.findings });
+            all.keys.extend(view.keys.into_iter().map(key_row));
+            for EdgeView { edge, health, missing, .. } in view.edges {
+                all.missing_tokenizers.extend(missing.into_iter().map(|one| (edge.clone(), one)));
+                all.edges.insert(edge, health);
+            }
+        }
+        all
     }
 
     /// The attached edges and the provider keys of the members that respond.
     pub(crate) async fn attached_edges_and_keys(&self) -> (BTreeSet<Name>, Vec<api::KeyRow>) {
-        let (_members, views) = self.gather(&self.consensus.status()).await;
-        let mut edges = BTreeSet::new();
-        let mut keys = Vec::new();
-        for (_central, view) in views {
-            edges.extend(view.edges.into_iter().map(|edge| edge.edge));
-            keys.extend(view.keys.into_iter().map(key_row));
-        }
-        (edges, keys)
+        let views = self.views().await;
+        (views.edges.into_keys().collect(), views.keys)
     }
 
     /// The disks of the attached edges that report them.
     pub(crate) async fn edge_disks(&self) -> BTreeMap<Name, base::disk::DiskOutlook> {
-        let (_members, views) = self.gather(&self.consensus.status()).await;
-        let edges = views.into_iter().flat_map(|(_central, view)| view.edges);
-        edges.filter_map(|edge| Some((edge.edge, edge.health.disk.0?))).collect()
+        let edges = self.views().await.edges;
+        edges.into_iter().filter_map(|(edge, health)| Some((edge, health.disk.0?))).collect()
     }
 
     /// The status of the whole mesh.

@@ -1,7 +1,7 @@
 //! Webhooks: the leader compares the mesh with the recorded conditions, queues an event for each new one through the log,
 //! and delivers the queue to each endpoint in order.
 //!
-//! Nothing runs unless there is a webhook. The replicated part is [`central_core::events`].
+//! Nothing here runs unless there is a webhook. The replicated part is [`central_core::events`].
 
 mod conditions;
 mod config;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use base::Name;
 use central_core::events::{EventContent, QueuedEvent, WebhookState};
-use runtime::AbortOnDrop;
+use runtime::{AbortOnDrop, Lock};
 use telemetry::metrics::EventMetrics;
 use tokio::sync::watch;
 
@@ -37,6 +37,8 @@ pub(crate) struct Webhooks {
     mesh: StatusCollector,
     endpoints: watch::Receiver<Vec<WebhookConfig>>,
     metrics: EventMetrics,
+    /// The event about a lost majority, which the log cannot take. This node sends it for as long as it is set.
+    pub(crate) unqueued: Lock<Option<QueuedEvent>>,
 }
 
 impl Webhooks {
@@ -45,7 +47,7 @@ impl Webhooks {
         endpoints: watch::Receiver<Vec<WebhookConfig>>,
         metrics: EventMetrics,
     ) -> Arc<Self> {
-        Arc::new(Self { mesh: mesh.clone(), endpoints, metrics })
+        Arc::new(Self { mesh: mesh.clone(), endpoints, metrics, unqueued: Lock::default() })
     }
 
     /// Runs the observer, and one delivery task for each endpoint, so that a slow or changed one disturbs no other.

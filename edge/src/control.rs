@@ -63,6 +63,8 @@ pub struct ControlOptions {
     pub deregister: Option<Duration>,
     /// Receives the expiry of the node's certificate, in Unix seconds.
     pub certificate_expiry: Gauge,
+    /// The source of the expiries of listeners' certificates, which are reported to central.
+    pub listener_certificates: telemetry::metrics::CertificateMetrics,
     /// The source of the unknown usage counters that are reported to central.
     pub unknown_usage: telemetry::metrics::UnknownUsageMetrics,
     /// The directory of the last snapshot.

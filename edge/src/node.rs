@@ -268,6 +268,7 @@ fn control_options(
         deregister: config.deregister,
         unknown_usage: metrics.unknown_usage.clone(),
         certificate_expiry: metrics.certificate_expiry.clone(),
+        listener_certificates: metrics.certificates.clone(),
         data: config.data.clone(),
         draining: drain.clone(),
     }

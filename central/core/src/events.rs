@@ -13,12 +13,20 @@ use wire::regions::Latch;
 
 use crate::CommandReply;
 
-/// Maximum number of retained events, without those about end users.
+/// Maximum number of retained events, without those about end users and problems.
 pub const MAX_EVENTS: u64 = 10_000;
 /// The type of the events about end users.
 pub const USER_THRESHOLD: &str = "budget.user_threshold";
 /// Maximum number of retained events about end users. They have their own limit so that they displace no others.
 pub const MAX_USER_EVENTS: u64 = 1_000;
+/// The type of the event at the start of a problem.
+pub const PROBLEM_OPENED: &str = "problem.opened";
+/// The type of the event at its end.
+pub const PROBLEM_CLOSED: &str = "problem.closed";
+/// Maximum number of retained events about problems, which displace no others either.
+const MAX_PROBLEM_EVENTS: u64 = 2_000;
+/// An event that is sent past the queue has at least this number.
+pub const FIRST_UNQUEUED_NUMBER: u64 = 1 << 63;
 /// How long an event is retained.
 pub const EVENT_RETENTION: Duration = Duration::from_secs(7 * 24 * 3_600);
 
@@ -74,8 +82,10 @@ pub enum Condition {
         model: Option<ModelName>,
     },
     RolloutAborted(Name),
-    /// One end user's account of a per-user budget. The leader's comparison relies on these sorting last.
+    /// One end user's account of a per-user budget. The leader's comparison ends at the first of these.
     UserThreshold(BudgetId),
+    /// An open problem, as the JSON of its first event.
+    Problem(Only<4, String>),
 }
 
 /// Tells one occurrence of a condition from the next.
@@ -219,8 +229,10 @@ impl WebhookState {
                 self.next = self.next.saturating_add(1);
             }
         }
-        self.limit_count(true, MAX_USER_EVENTS);
-        self.limit_count(false, MAX_EVENTS);
+        let is_problem = |kind: &str| matches!(kind, PROBLEM_OPENED | PROBLEM_CLOSED);
+        self.limit_count(|kind| kind == USER_THRESHOLD, MAX_USER_EVENTS);
+        self.limit_count(is_problem, MAX_PROBLEM_EVENTS);
+        self.limit_count(|kind| kind != USER_THRESHOLD && !is_problem(kind), MAX_EVENTS);
         while self.has_expired(at) {
             self.remove_event(self.first);
         }
@@ -233,10 +245,9 @@ impl WebhookState {
         }
     }
 
-    /// Removes the oldest events about end users, or the oldest other events, until `limit` of them remain.
-    fn limit_count(&mut self, about_users: bool, limit: u64) {
-        let class =
-            self.events.values().filter(|event| (event.content.kind == USER_THRESHOLD) == about_users);
+    /// Removes the oldest events whose type `is_counted`, until `limit` of them remain.
+    fn limit_count(&mut self, is_counted: impl Fn(&str) -> bool, limit: u64) {
+        let class = self.events.values().filter(|event| is_counted(&event.content.kind));
         let numbers: Vec<u64> = class.map(|event| event.number).collect();
         let excess = numbers.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
         for number in numbers.into_iter().take(excess) {
@@ -325,6 +336,19 @@ mod tests {
         observe(&mut state, at.plus(EVENT_RETENTION * 2), &["a"], 1);
         assert_eq!(positions(&state), [("a", MAX_EVENTS + 2, MAX_EVENTS + 2)]);
         assert_eq!(state.webhooks.events_from(0).count(), 1);
+    }
+
+    #[test]
+    fn events_about_problems_displace_only_each_other() {
+        let mut state = EventState::default();
+        let mut changes = lost(MAX_PROBLEM_EVENTS + 2);
+        for event in changes.iter_mut().skip(1).filter_map(|change| change.event.as_mut()) {
+            event.kind = PROBLEM_CLOSED.to_owned();
+        }
+        let observation = Observation { base: 0, endpoints: BTreeSet::new(), changes };
+        state.apply(WallMs::default(), &EventCommand::Observe(observation));
+        let first: Vec<u64> = state.webhooks.events_from(0).take(2).map(|event| event.number).collect();
+        assert_eq!(first, [0, 2]);
     }
 
     #[test]

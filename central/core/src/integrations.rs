@@ -21,7 +21,7 @@ pub const KEY_SUSPENDED: &str = "key.suspended";
 pub const ROLLOUT_ABORTED: &str = "rollout.aborted";
 
 /// The types of events that a webhook can receive.
-pub const EVENT_TYPES: [&str; 7] = [
+pub const EVENT_TYPES: [&str; 9] = [
     BUDGET_THRESHOLD,
     crate::events::USER_THRESHOLD,
     REGION_LOST,
@@ -29,6 +29,8 @@ pub const EVENT_TYPES: [&str; 7] = [
     LATCH_SET,
     KEY_SUSPENDED,
     ROLLOUT_ABORTED,
+    crate::events::PROBLEM_OPENED,
+    crate::events::PROBLEM_CLOSED,
 ];
 
 /// Maximum number of webhooks in the configuration, and in a node's file.

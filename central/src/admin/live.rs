@@ -1,4 +1,4 @@
-//! Admin handlers of the live view. They read only this node's state, so they work without a majority.
+//! Admin handlers of the live view and its problems. They read only this node's state, so they need no majority.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -38,6 +38,26 @@ pub(super) fn routes(routes: &mut Routes) {
         .describe("get_live_series", "Returns this node's memory of the last hour or day.")
         .param("query", "range", ranges, "An hour in steps of 10 s, or a day in steps of 1 min.")
         .query::<WallMs>("since", "Only points and marks after this time, in Unix milliseconds.");
+    routes
+        .get("/v1/problems", problems, Permission::ReadUsage)
+        .describe("list_problems", "Lists the problems that concern the caller, also without a majority.")
+        .query::<bool>("history", "Adds the problems that closed in the past week.");
+}
+
+async fn problems(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    QueryParams(pairs): QueryParams,
+) -> ApiResult<api::ProblemsResponse> {
+    let mut has_history = false;
+    for (name, value) in &pairs {
+        let parsed = value.parse().ok().filter(|_valid| name == "history");
+        has_history = parsed.ok_or_else(|| {
+            AdminError::bad_request("the only parameter is history, which is true or false")
+        })?;
+    }
+    let response = admin.problems.response(by.grants.reach(Permission::ReadUsage), has_history).await;
+    response.map(Json).map_err(|_gone| AdminError::unavailable("the node is stopping"))
 }
 
 fn describe_filters(route: &mut Route) {

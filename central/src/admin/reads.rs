@@ -62,7 +62,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn status(State(admin): SharedState) -> Result<Response, AdminError> {
     let reports = admin.regions.reports.lock().clone();
-    let status = admin.overview.status(&reports).await;
+    let mut status = admin.overview.status(&reports).await;
+    status.problems = crate::live::first_problems(&admin.problems.current().await).0;
     admin.compute(move || Json(status).into_response()).await
 }
 

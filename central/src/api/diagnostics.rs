@@ -42,4 +42,10 @@ pub struct MemberProblem {
     pub message: String,
     /// The remedy, for an operator.
     pub fix: String,
+    /// The node or provider at fault, if it may be another than the member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub about: Option<Name>,
+    /// What clients notice.
+    #[serde(default)]
+    pub effect: String,
 }

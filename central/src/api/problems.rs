@@ -47,13 +47,13 @@ pub enum AttentionKind {
     MemberLagging,
     /// A central node cannot connect to a provider, or cannot decrypt a secret. The subject is that node.
     ProviderUnreachable,
-    /// A clock is wrong or has jumped, or the ledger is ahead. The subject is the central node that found it.
+    /// A clock is wrong or has jumped, or the ledger is ahead. The subject is the node, or the mesh.
     Clock,
     /// An edge does not report, while others of its region do.
     EdgeSilent,
     /// An edge has not applied the current epoch.
     EdgeLagging,
-    /// Two running regions do not hear each other. The subject is the first of them.
+    /// Running nodes do not hear each other. The subject is the first of their regions.
     LinkCut,
     /// A target is latched. The subject is its site.
     Latch,
@@ -61,17 +61,17 @@ pub enum AttentionKind {
     KeySuspended,
     /// A budget is used up, or nearly.
     Budget,
-    /// The files of `portolan serve` are not applied. The subject is the responding node.
+    /// The files of `portolan serve` are not applied. The subject is its central node.
     FilesNotApplied,
-    /// The responding node, which leads, cannot read credentials from Vault.
+    /// The leader cannot read credentials from Vault.
     VaultFailing,
-    /// The responding node lacks a login or a sealing key that an integration needs.
+    /// A central node lacks a login or a sealing key that an integration needs.
     IntegrationUnusable,
     /// The leader cannot write usage to ClickHouse.
     UsageNotPublished,
     /// A replica's health check, metrics, adapter or DNS lookup fails. The subject is its region.
     Replica,
-    /// A disk hangs, a usage store takes no receipts, or receipts are lost. The subject is the central node that found it.
+    /// A disk hangs or is full, or receipts are lost. The subject is the node, or the mesh.
     Storage,
     /// An edge cannot use its region's bucket. The subject is the region.
     Bucket,

@@ -1,22 +1,34 @@
-//! The parts of a summary that take a request or a scan. They are refreshed only for viewers, who share the results.
+//! The inputs of a snapshot that take a request or a scan.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, NanoUsd, WallMs};
+use base::{Feature, Mono, Name, NanoUsd, WallMs};
 use central_core::ReplicatedState;
 use central_core::ledger::LedgerRow;
+use futures_util::future::join_all;
 use runtime::Lock;
 use usage_store::{Dimension, UsageFilter, UsageQuery};
 use wire::catalog::{BudgetScope, Catalog, Window};
+use wire::control::{EdgeHealth, MissingTokenizer, NodeAddr};
+use wire::dns::DnsReport;
+use wire::edge_query::EdgeQuery;
+use wire::exchange::EDGE_QUERY;
 
 use super::{LiveFilter, LiveView};
+use crate::status::{MemberViews, OwnFindings};
 use crate::usage::Freshness;
+use crate::usage::members::StoreReport;
 use crate::{api, ledger_scan};
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
+const DNS_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval while no edge is a name server.
+const NO_DNS_INTERVAL: Duration = Duration::from_secs(20);
+const DNS_TIMEOUT: Duration = Duration::from_secs(2);
+
 const BUDGETS_TTL: Duration = Duration::from_secs(5);
 /// A budget is low once this share of it is spent.
 const LOW_PERCENT: u64 = 90;
@@ -35,16 +47,24 @@ pub(crate) struct CheckCache {
 /// The results of the checks that have run. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CheckResults {
+    /// The replies of the edges about GeoDNS.
+    pub(crate) dns: Arc<BTreeMap<Name, DnsReport>>,
     pub(crate) members: Option<Arc<MemberCheck>>,
     pub(crate) budgets: Option<Arc<BudgetCheck>>,
 }
 
 /// The central nodes' responses to a status request.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct MemberCheck {
     pub(crate) at: Mono,
     pub(crate) reachable: BTreeMap<Name, bool>,
-    pub(crate) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
+    pub(crate) findings: BTreeMap<Name, OwnFindings>,
+    pub(crate) stores: BTreeMap<Name, StoreReport>,
+    /// Whether receipts are lost, and no operator has accepted that.
+    pub(crate) has_lost_receipts: bool,
+    /// The health of the attached edges.
+    pub(crate) edges: BTreeMap<Name, EdgeHealth>,
+    pub(crate) missing_tokenizers: Vec<(Name, MissingTokenizer)>,
     /// Provider keys that a node has suspended, wholly or for some model.
     pub(crate) suspended_keys: Vec<api::KeyRow>,
 }
@@ -79,45 +99,81 @@ impl LiveView {
         futures_util::future::join(Box::pin(self.check_members()), self.check_budgets()).await;
     }
 
+    /// Repeats all checks, each at its own pace, until the task is aborted.
+    pub(crate) async fn run_checks(self: Arc<Self>) {
+        let members = async {
+            while !self.stop.is_requested() {
+                Box::pin(self.check_members()).await;
+                self.host.sleep(MEMBERS_TTL).await;
+            }
+        };
+        let others = async {
+            while !self.stop.is_requested() {
+                Box::pin(self.refresh_checks()).await;
+                self.host.sleep(MEMBERS_TTL).await;
+            }
+        };
+        futures_util::future::join3(members, others, Box::pin(self.follow_dns())).await;
+    }
+
+    async fn follow_dns(&self) {
+        let query = &serde_json::to_string(&EdgeQuery::Dns).unwrap_or_default();
+        let mut interval = DNS_INTERVAL;
+        while !self.stop.is_requested() {
+            self.host.sleep(interval).await;
+            let mesh = self.snapshot();
+            let is_asked = |node: &&NodeAddr| {
+                Feature::ProblemEvents.exists_at(mesh.level) && mesh.current(&node.name).is_some()
+            };
+            let mut requests = Vec::new();
+            for node in mesh.nodes.values().filter(is_asked) {
+                requests.push(async move {
+                    let reply =
+                        self.status.links.request(node, &EDGE_QUERY, query, DNS_TIMEOUT).await.ok()?;
+                    Some((node.name.clone(), serde_json::from_str::<DnsReport>(&reply).ok()?))
+                });
+            }
+            let reports: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
+            let is_served = reports.values().any(|report| report.answers.is_some());
+            interval = if is_served { DNS_INTERVAL } else { NO_DNS_INTERVAL };
+            self.checks.results.lock().dns = Arc::new(reports);
+        }
+    }
+
     async fn check_members(&self) {
         let _turn = self.checks.members_turn.lock().await;
         if self.checks.latest().members.is_some_and(|check| self.host.now() < check.at + MEMBERS_TTL) {
             return;
         }
-        let ((mut members, mut suspended_keys), mut storage) =
-            futures_util::future::join(self.status.members_and_keys(), self.storage_problems()).await;
-        for member in &mut members {
-            member.problems.extend(storage.remove(&member.name));
-        }
+        let members = self.status.consensus.status().members;
+        let MemberViews { findings, edges, missing_tokenizers, keys: mut suspended_keys } =
+            self.status.views().await;
         suspended_keys.retain(|key| {
             key.suspended_ms.is_some() || key.models.iter().any(|model| model.suspended_ms.is_some())
         });
-        let problems = members.iter().map(|member| (member.name.clone(), member.problems.clone())).collect();
-        let reachable = members.into_iter().map(|member| (member.name, member.reachable)).collect();
-        let check = MemberCheck { at: self.host.now(), reachable, problems, suspended_keys };
+        let names = members.iter().map(|member| &member.node.name);
+        let reachable: BTreeMap<_, _> =
+            names.map(|name| (name.clone(), findings.contains_key(name))).collect();
+        let (heard, unheard): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|member| findings.contains_key(&member.node.name));
+        let mesh = self.snapshot();
+        let mut silent = mesh.silent_edges();
+        silent.extend(unheard.into_iter().map(|member| member.node.name));
+        *self.status.silent_nodes.lock() = mesh.has_listened().then_some(silent);
+        let reports = self.usage.reports(&self.status.links, &heard).await;
+        let stores =
+            heard.into_iter().zip(reports).filter_map(|(member, report)| Some((member.node.name, report?)));
+        let check = MemberCheck {
+            at: self.host.now(),
+            reachable,
+            findings,
+            stores: stores.collect(),
+            has_lost_receipts: !self.usage.unaccepted(&self.status.consensus).is_empty(),
+            edges,
+            missing_tokenizers,
+            suspended_keys,
+        };
         self.checks.results.lock().members = Some(Arc::new(check));
-    }
-
-    /// The members whose usage store takes no receipts, and this one if receipts are lost.
-    async fn storage_problems(&self) -> BTreeMap<Name, api::MemberProblem> {
-        let raft = self.status.consensus.status();
-        let reports = self.usage.reports(&self.status.links, &raft.members).await;
-        let has_loss = !self.usage.unaccepted(&self.status.consensus).is_empty();
-        let problems = raft.members.into_iter().zip(reports).filter_map(|(member, report)| {
-            let (message, fix) = match report?.refusal {
-                Some(why) => (
-                    format!("The usage store of {} takes no receipts: {why}", member.node.name),
-                    "Add or free disk space. Receipts wait at the edges until a majority of stores takes them.",
-                ),
-                None if has_loss && member.id == raft.id => (
-                    "Some receipts are lost, so reports of their period fail".to_owned(),
-                    "See `portolan nodes storage show`, then run `portolan nodes storage accept-gaps`.",
-                ),
-                None => return None,
-            };
-            Some((member.node.name, api::MemberProblem { kind: api::AttentionKind::Storage, message, fix: fix.to_owned() }))
-        });
-        problems.collect()
     }
 
     async fn check_budgets(&self) {

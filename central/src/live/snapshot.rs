@@ -7,10 +7,11 @@ use std::time::Duration;
 use base::{Epoch, ModelName, Mono, Name, NodeId, RegionName, WallMs};
 use central_core::regions::RegionsState;
 use wire::catalog::Catalog;
+use wire::control::NodeAddr;
 
 use super::checks::CheckResults;
 use super::millis;
-use crate::api::{AttentionItem, LiveRegionState};
+use crate::api::{AttentionItem, CertificateRow, LiveRegionState};
 use crate::consensus::MemberStatus;
 use crate::regions::{EdgeReports, RecentReports};
 
@@ -22,6 +23,15 @@ const FIRST_REPORT_GRACE: Duration = Duration::from_secs(5);
 pub(crate) struct MeshSnapshot {
     /// The problems that are open.
     pub(crate) problems: Arc<[AttentionItem]>,
+    pub(crate) level: u16,
+    /// The members and the listed edges.
+    pub(crate) nodes: BTreeMap<Name, NodeAddr>,
+    /// The edges whose spending a restored ledger waits for.
+    pub(crate) awaited_edges: Vec<Name>,
+    /// The certificates that central orders through ACME.
+    pub(crate) certificates: Vec<CertificateRow>,
+    /// The validity of the nodes' certificates, if central renews them.
+    pub(crate) node_validity: Option<Duration>,
     /// Why the leader cannot write usage to ClickHouse.
     pub(crate) usage_failure: Option<String>,
     pub(crate) now: Mono,

@@ -9,7 +9,7 @@ use wire::control::NodeAddr;
 use wire::regions::{EdgeObservations, Latch, PoolLoadReport, PoolObservations, SiteSet};
 use wire::traffic::{LatencyHistogram, TrafficCounts, TrafficKey, TrafficReport};
 
-use super::checks::{BudgetCheck, CheckResults, MemberCheck};
+use super::checks::{CheckResults, MemberCheck};
 use super::*;
 use crate::api::{AttentionKind, LiveMarkKind, LiveModelHealth, LiveRegionState};
 use crate::consensus::MemberStatus;
@@ -40,7 +40,7 @@ fn rates_and_flows_sum_the_edges_and_follow_the_filters() {
     assert_eq!((all.regions[0].served_rate, all.regions[1].served_rate), (Some(24.0), Some(0.0)));
     assert_eq!((all.regions[0].load, all.regions[1].load), (Some(0.25), None));
     assert_eq!(all.tenants.iter().map(|tenant| tenant.name.as_str()).collect::<Vec<_>>(), ["bank", "acme"]);
-    assert!(all.missing_edges.is_empty() && all.attention.is_empty(), "{all:?}");
+    assert!(all.missing_edges.is_empty() && problems(&mesh).is_empty(), "{all:?}");
 
     let bank = summarize(&mesh, &LiveFilter { model: None, tenant: Some(name("bank")) });
     assert_eq!(flows(&bank.flows), ["eu>eu 20"]);
@@ -97,7 +97,7 @@ fn a_node_that_has_just_started_blames_nobody_and_shows_no_zero() {
     assert!(summary.regions.iter().all(|region| region.state == LiveRegionState::Unknown));
     assert_eq!((summary.totals, summary.providers[0].traffic, summary.links[0].age_ms), (None, None, None));
     assert_eq!(summary.models[0].regions[0].health, LiveModelHealth::Unknown);
-    assert_eq!(summary.attention, []);
+    assert_eq!(problems(&mesh), []);
     assert_eq!(mesh.silent_edges(), BTreeSet::new());
 }
 
@@ -174,7 +174,7 @@ fn configured_coordinates_take_precedence_over_those_of_edges() {
 }
 
 #[test]
-fn problems_are_listed_once_most_severe_first_each_with_its_command() {
+fn a_summary_has_the_first_of_the_open_problems() {
     let mut mesh = running_mesh();
     mesh.due_epoch = Some(Epoch(1));
     for edge in ["eu-1", "eu-2"] {
@@ -183,37 +183,19 @@ fn problems_are_listed_once_most_severe_first_each_with_its_command() {
     }
     let latch = Latch { site: name("eu"), model: name("small"), replica: None };
     Arc::make_mut(&mut mesh.agreed).latches.insert(latch, (LatchCause::Operator, mesh.at));
-    let suspended_at = |node: &str| api::KeyRow {
-        node: name(node),
-        provider: name("vendor"),
-        key: name("default"),
-        weight: 1,
-        outstanding: 0,
-        suspended_ms: Some(5),
-        paced_ms: None,
-        models: Vec::new(),
-    };
     let reachable = [(name("c2"), false)].into();
-    let suspended_keys = ["c1", "c3"].map(suspended_at).into();
-    mesh.checks = CheckResults {
-        members: Some(Arc::new(MemberCheck { at: mesh.now, reachable, problems: [].into(), suspended_keys })),
-        budgets: Some(Arc::new(BudgetCheck { at: mesh.now, low: vec![(name("month"), 93)], omitted: 4 })),
-    };
+    mesh.checks.members = Some(Arc::new(MemberCheck { reachable, ..MemberCheck::default() }));
+    mesh.problems = crate::problems::tests::lasting(&mesh).into();
     let summary = summarize(&mesh, &LiveFilter::default());
-    let told =
-        summary.attention.iter().map(|item| format!("{} {}", item.message, item.command.as_ref().unwrap()));
-    let expected = [
-        "Provider vendor rejects the key default. portolan status",
-        "Central node c2 does not answer. portolan nodes members list",
-        "Edge us-1 uses version 0 of the configuration; the current one is 1. portolan status",
-        "A cordon (operator) keeps small at eu out of service. portolan regions resume eu --model 'small'",
-        "Budget month is 93 % used. portolan budgets --budget month",
-    ];
-    assert_eq!(told.collect::<Vec<_>>(), expected);
+    let kinds: BTreeSet<_> = summary.attention.iter().map(|item| item.kind).collect();
     assert_eq!(
-        (summary.attention_omitted, summary.models[1].regions[0].health),
-        (4, LiveModelHealth::Latched)
+        kinds,
+        [AttentionKind::MemberUnreachable, AttentionKind::EdgeLagging, AttentionKind::Latch].into()
     );
+    assert_eq!(summary.models[1].regions[0].health, LiveModelHealth::Latched);
+
+    mesh.problems = vec![summary.attention[0].clone(); MAX_PROBLEMS + 4].into();
+    assert_eq!(summarize(&mesh, &LiveFilter::default()).attention_omitted, 4);
 }
 
 #[test]
@@ -268,7 +250,7 @@ fn epochs_failovers_and_new_leaders_are_marked_once() {
     assert_eq!(told, expected);
 }
 
-fn name<T: std::str::FromStr<Err = base::IdError>>(text: &str) -> T {
+pub(crate) fn name<T: std::str::FromStr<Err = base::IdError>>(text: &str) -> T {
     text.parse().unwrap()
 }
 
@@ -280,13 +262,13 @@ fn flows(flows: &[api::LiveFlow]) -> Vec<String> {
     flows.iter().map(|flow| format!("{}>{} {}", flow.from, flow.to, flow.rate)).collect()
 }
 
-fn problems(mesh: &MeshSnapshot) -> Vec<(AttentionKind, String)> {
-    let items = summarize(mesh, &LiveFilter::default()).attention;
+pub(crate) fn problems(mesh: &MeshSnapshot) -> Vec<(AttentionKind, String)> {
+    let items = crate::problems::tests::lasting(mesh);
     items.into_iter().map(|item| (item.kind, item.subject)).collect()
 }
 
 /// The mesh of [`FILE`] and [`EDGES`], before any report.
-fn silent_mesh() -> MeshSnapshot {
+pub(crate) fn silent_mesh() -> MeshSnapshot {
     let mut catalog = Catalog { epoch: Epoch(1), ..Catalog::default() };
     let files = [SourceFile { name: String::new(), text: FILE.to_owned() }];
     let parsed = yaml::read(&files, &catalog, &BTreeSet::<KeyHash>::new(), &|_secret| KeyHash([0; 32]));
@@ -310,6 +292,12 @@ fn silent_mesh() -> MeshSnapshot {
         (name(edge), RunningEdge { region: name(region), registered: WallMs::default() })
     };
     MeshSnapshot {
+        problems: Arc::default(),
+        level: wire::LEVEL,
+        nodes: [].into(),
+        awaited_edges: Vec::new(),
+        certificates: Vec::new(),
+        node_validity: None,
         usage_failure: None,
         now: Mono::ZERO,
         at: WallMs::from_millis(1_000_000),
@@ -330,14 +318,14 @@ fn silent_mesh() -> MeshSnapshot {
     }
 }
 
-fn running_mesh() -> MeshSnapshot {
+pub(crate) fn running_mesh() -> MeshSnapshot {
     let mut mesh = silent_mesh();
     pass(&mut mesh, 20, &EDGES.map(|(edge, _region)| edge));
     mesh
 }
 
 /// Lets time pass, in which `edges` report each second.
-fn pass(mesh: &mut MeshSnapshot, seconds: u32, edges: &[&str]) {
+pub(crate) fn pass(mesh: &mut MeshSnapshot, seconds: u32, edges: &[&str]) {
     for _second in 0..seconds {
         (mesh.now, mesh.at) = (mesh.now + SECOND, mesh.at.plus(SECOND));
         for edge in edges {
@@ -348,7 +336,7 @@ fn pass(mesh: &mut MeshSnapshot, seconds: u32, edges: &[&str]) {
 }
 
 /// An edge's report on one second. Each request has ten tokens, and its first byte after 100 ms.
-fn report(mesh: &MeshSnapshot, edge: &str) -> EdgeObservations {
+pub(crate) fn report(mesh: &MeshSnapshot, edge: &str) -> EdgeObservations {
     let row = |tenant: &str, model: &str, site: &str, requests: u32, failures: u32| {
         let key = TrafficKey { tenant: Some(name(tenant)), model: Some(name(model)), site: Some(name(site)) };
         let first_byte = LatencyHistogram([(LatencyHistogram::bucket(SECOND / 10), requests)].into());

@@ -41,7 +41,7 @@ pub(super) fn providers(
     rows.collect()
 }
 
-pub(super) fn links(mesh: &MeshSnapshot) -> Vec<api::LiveLink> {
+pub(crate) fn links(mesh: &MeshSnapshot) -> Vec<api::LiveLink> {
     let mut regions = mesh.region_names();
     regions.retain(|region| !mesh.edges_in(region).is_empty());
     let mut links = Vec::new();

@@ -21,6 +21,7 @@ use crate::key_sets::KeySetFetcher;
 use crate::listener_certificate::ListenerCertificate;
 use crate::live::LiveView;
 use crate::metrics::{MetricSources, NodeMetrics};
+use crate::problems::ProblemList;
 use crate::publish::{self, EffectPublisher};
 use crate::regions::RegionScheduler;
 use crate::sessions::EdgeSessions;
@@ -54,6 +55,7 @@ impl NodeTasks {
         let keys = node.keys.clone();
         let regions =
             RegionScheduler::new(&host, &consensus, &sessions, metrics.plan(), &allowed_hosts, keys);
+        let (export_status, shipped) = watch::channel(ExportStatus::default());
         let overview = StatusCollector {
             host: host.clone(),
             consensus: consensus.clone(),
@@ -61,6 +63,9 @@ impl NodeTasks {
             links: links.clone(),
             relay: relay.clone(),
             config_health: node.config_health,
+            listener_certificates: metrics.certificates(),
+            export: shipped.clone(),
+            silent_nodes: Arc::default(),
         };
         let (publisher, published) = watch::channel(Stamp::default());
         let (effect_publisher, level) = effect_publisher(&overview, &metrics, &node.acme, &node.integrations);
@@ -85,9 +90,12 @@ impl NodeTasks {
         let until = stop.clone();
         let heartbeats =
             publish::send_heartbeats(host.clone(), consensus.clone(), sessions.clone(), published, until);
+        let webhooks = Webhooks::new(&overview, node.integrations.webhooks(), metrics.events());
+        let live = LiveView::new(&overview, &regions, &usage, stop);
         let admin_state = Arc::new(AdminState {
-            webhooks: Webhooks::new(&overview, node.integrations.webhooks(), metrics.events()),
-            live: LiveView::new(&overview, &regions, &usage, stop),
+            problems: ProblemList::new(&overview, &live, &webhooks, metrics.events()),
+            webhooks,
+            live,
             host: host.clone(),
             consensus: consensus.clone(),
             overview,
@@ -113,7 +121,6 @@ impl NodeTasks {
             host.spawn("pulse", heartbeats).abort_on_drop(),
             node.usage_writer,
         ];
-        let (export_status, shipped) = watch::channel(ExportStatus::default());
         others.extend(services::start(&admin_state, node.acme, export_status, stop));
         others.extend(start_services(&admin_state, issuer, &node.config, stop));
         others.extend(identity_tasks);
@@ -219,6 +226,8 @@ fn start_services(
     ];
     tasks.extend(admin.regions.tasks(&config.data));
     tasks.push(host.spawn("live-history", Arc::clone(&admin.live).record_history()).abort_on_drop());
+    tasks.push(host.spawn("live-checks", Arc::clone(&admin.live).run_checks()).abort_on_drop());
+    tasks.push(host.spawn("problems", Arc::clone(&admin.problems).run(stop.clone())).abort_on_drop());
     let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
     tasks.push(host.spawn("rollouts", judge).abort_on_drop());
     tasks.push(host.spawn("removals", crate::removal::run(overview.clone())).abort_on_drop());

@@ -1,11 +1,13 @@
 //! A rule's verdict at one instant, and how a cause hides its symptoms.
 
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use base::{ModelName, Name, RegionName, TenantName, WallMs};
 
 use crate::api::{AttentionItem, AttentionKind, AttentionSeverity};
+use crate::config_health::shortened;
 
 /// How long a finding lasts before it opens a problem, unless its rule says otherwise.
 const OPEN_AFTER: Duration = Duration::from_secs(10);
@@ -14,10 +16,14 @@ const OPEN_AFTER: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Component {
     Majority,
+    /// The disks that central's majority writes its log to.
+    Log,
     Region(RegionName),
     /// The network between a region and some other region.
     Link(RegionName),
     Node(Name),
+    /// The disk or the clock that the nodes at one address share.
+    Machine(AttentionKind, RegionName, IpAddr),
     Provider(Name),
     /// The servers of a model.
     Servers(ModelName),
@@ -36,6 +42,17 @@ pub(super) struct Finding {
 }
 
 impl Finding {
+    /// A finding without relations to others.
+    pub(super) const fn of(item: AttentionItem) -> Self {
+        Self {
+            item,
+            instance: String::new(),
+            open_after: OPEN_AFTER,
+            explains: Vec::new(),
+            depends_on: Vec::new(),
+        }
+    }
+
     /// A warning. `cause`, `effect` and `fix` are sentences.
     pub(super) fn new(
         kind: AttentionKind,
@@ -48,7 +65,7 @@ impl Finding {
             severity: AttentionSeverity::Warning,
             kind,
             subject: subject.to_string(),
-            message: cause.into(),
+            message: shortened(&cause.into()),
             detail: None,
             fix: fix.into(),
             command: None,
@@ -61,13 +78,13 @@ impl Finding {
             tenant: None,
             models: Vec::new(),
         };
-        Self {
-            item,
-            instance: String::new(),
-            open_after: OPEN_AFTER,
-            explains: Vec::new(),
-            depends_on: Vec::new(),
-        }
+        Self::of(item)
+    }
+
+    pub(super) fn id(&self) -> String {
+        let identity = format!("{} {} {}", label(self.item.kind), self.item.subject, self.instance);
+        let hash = ring::digest::digest(&ring::digest::SHA256, identity.as_bytes());
+        data_encoding::HEXLOWER.encode(hash.as_ref()).chars().take(16).collect()
     }
 
     pub(super) const fn critical_if(mut self, is_critical: bool) -> Self {
@@ -102,7 +119,7 @@ impl Finding {
     }
 
     pub(super) fn evidence(mut self, evidence: impl Into<String>) -> Self {
-        self.item.detail = Some(evidence.into());
+        self.item.detail = Some(shortened(&evidence.into())).filter(|text| !text.is_empty());
         self
     }
 
@@ -140,6 +157,15 @@ impl Finding {
         self.depends_on.extend(components);
         self
     }
+}
+
+/// The name of a kind or a severity in the API.
+pub(super) fn label(value: impl serde::Serialize) -> String {
+    serde_json::to_string(&value).unwrap_or_default().replace('"', "")
+}
+
+pub(super) fn joined(parts: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
+    parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(separator)
 }
 
 /// Quotes `word` if a shell would change it.

@@ -1,12 +1,16 @@
-//! The problems that central nodes find, for `doctor` and the console: a log that lags, disks that hang, unreachable
-//! providers, wrong sealing keys, stalled joins and wrong clocks.
+//! What only a central node itself can see, and tells the others for the list of problems: disks that hang,
+//! unreachable providers, wrong sealing keys, stalled joins, wrong clocks and silent nodes.
+
+use std::collections::BTreeSet;
 
 use base::{Feature, Name};
 use runtime::DISK_STALL_THRESHOLD;
 use serde::{Deserialize, Serialize};
+use wire::control::CertificateExpiries;
 
 use super::{NodeView, StatusCollector};
 use crate::api::{AttentionKind, MemberProblem, MemberRow};
+use crate::config_health::ConfigProblems;
 use crate::consensus::ClockStatus;
 
 /// A clock that is off by this many milliseconds is a problem.
@@ -18,10 +22,18 @@ const MAX_PROBLEMS: usize = 64;
 
 /// A node's own findings. They travel as JSON, so that they need no format level.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct OwnFindings {
+#[serde(default)]
+pub(crate) struct OwnFindings {
     /// Whether the node has failed to confirm that its state is current.
-    is_unconfirmed: bool,
-    pub(super) problems: Vec<MemberProblem>,
+    pub(crate) is_unconfirmed: bool,
+    /// Release 0.3 reads these too, and knows no newer kind.
+    pub(crate) problems: Vec<MemberProblem>,
+    /// The nodes that it does not hear; `None` if it cannot tell.
+    pub(crate) silent: Option<BTreeSet<Name>>,
+    pub(crate) configuration: ConfigProblems,
+    pub(crate) certificates: CertificateExpiries,
+    /// Why its export of receipts to ClickHouse fails.
+    pub(crate) export_failure: Option<String>,
 }
 
 impl StatusCollector {
@@ -30,14 +42,24 @@ impl StatusCollector {
         let level = self.host.formats().in_force();
         let mut problems = clock_problems(&self.consensus.clock_status(), self.consensus.is_leader(), level);
         let own_age_s = self.host.oldest_write_age().as_secs();
-        problems.extend(disk_problem(&node, own_age_s, "it does not count towards central's majority"));
+        problems.extend(disk_problem(
+            &node,
+            own_age_s,
+            "The node does not count towards central's majority.",
+        ));
         problems.extend(self.sessions.attached().iter().filter_map(|edge| {
-            disk_problem(&edge.edge, edge.health.oldest_write_age_s.0, "it fails requests under budgets")
+            disk_problem(
+                &edge.edge,
+                edge.health.oldest_write_age_s.0,
+                "The edge fails requests under budgets.",
+            )
         }));
         problems.extend(self.relay.unreadable_secret().map(|secret| MemberProblem {
             kind: AttentionKind::ProviderUnreachable,
             message: format!("{node} cannot decrypt {secret}, because it lacks the sealing key"),
             fix: format!("Copy the newest file of sealing keys to {node}, and restart it. If that key is lost, set the secret again."),
+            about: None,
+            effect: "The node relays no request that needs the secret.".to_owned(),
         }));
         problems.extend(self.consensus.stalled_joins().into_iter().map(|(member, why)| MemberProblem {
             kind: AttentionKind::MemberUnreachable,
@@ -46,17 +68,31 @@ impl StatusCollector {
                 "Start it, and open UDP port {} of {} to the other machines. If it is gone, run `portolan nodes revoke {}`.",
                 member.host.1, member.host.0, member.name
             ),
+            about: Some(member.name),
+            effect: "Clients notice nothing.".to_owned(),
         }));
-        problems
-            .extend(self.relay.egress().connect_errors().into_iter().map(|(provider, error)| MemberProblem {
-            kind: AttentionKind::ProviderUnreachable,
-            message: format!("{node} cannot connect to provider {provider}: {error}"),
-            fix: format!(
-                "Check DNS, the firewall and the proxy at {node}. Other central nodes relay where they can."
-            ),
+        problems.extend(self.relay.egress().connect_errors().into_iter().map(|(provider, error)| {
+            MemberProblem {
+                kind: AttentionKind::ProviderUnreachable,
+                message: format!("{node} cannot connect to provider {provider}: {error}"),
+                fix: format!("Check DNS, the firewall and the proxy at {node}."),
+                about: Some(provider),
+                effect: "Other central nodes relay where they can.".to_owned(),
+            }
         }));
         problems.truncate(MAX_PROBLEMS);
-        OwnFindings { is_unconfirmed: !self.sessions.has_quorum(), problems }
+        let certificates = CertificateExpiries {
+            node: Some(self.links.endpoint().credentials().expires()),
+            listener: self.listener_certificates.first_expiry(),
+        };
+        OwnFindings {
+            is_unconfirmed: !self.sessions.has_quorum(),
+            problems,
+            silent: self.silent_nodes.lock().clone(),
+            configuration: self.config_health.problems(),
+            certificates,
+            export_failure: self.export.borrow().failing.clone(),
+        }
     }
 }
 
@@ -70,19 +106,20 @@ pub(super) fn mark_lagging(rows: &mut [MemberRow], views: &[(Name, NodeView)]) {
             row.problems.push(MemberProblem {
                 kind: AttentionKind::MemberLagging,
                 message: format!("{name} lags: it has applied {} of {newest} log entries", view.applied.0),
-                fix: format!(
-                    "If this lasts, check its disk and its log, or replace it: `portolan nodes members add … --replaces {}`.",
-                    row.id
-                ),
+                fix: "Check its log, its disk and its network.".to_owned(),
+                about: None,
+                effect: "Clients notice nothing, but central tolerates one failure less.".to_owned(),
             });
         }
     }
 }
 
-fn disk_problem(node: &Name, write_age_s: u64, consequence: &str) -> Option<MemberProblem> {
+fn disk_problem(node: &Name, write_age_s: u64, effect: &str) -> Option<MemberProblem> {
     (write_age_s >= DISK_STALL_THRESHOLD.as_secs()).then(|| MemberProblem {
         kind: AttentionKind::Storage,
-        message: format!("The disk of {node} has hung for {write_age_s} s, so {consequence}"),
+        message: format!("The disk of {node} has hung for {write_age_s} s"),
+        about: Some(node.clone()),
+        effect: effect.to_owned(),
         fix: format!(
             "Check the volume and the kernel's log at {node}, or replace the node. It recovers with its disk."
         ),
@@ -91,12 +128,16 @@ fn disk_problem(node: &Name, write_age_s: u64, consequence: &str) -> Option<Memb
 
 /// Only the leader reports what concerns the whole mesh.
 fn clock_problems(status: &ClockStatus, is_leader: bool, level: u16) -> Vec<MemberProblem> {
-    let problem = |message, fix| MemberProblem { kind: AttentionKind::Clock, message, fix };
     let mut problems = Vec::new();
     for (node, ms) in status.skews_ms.iter().filter(|(_node, ms)| ms.unsigned_abs() >= MAX_SKEW_MS) {
-        let message = format!("The clock of {node} differs from the mesh's time by {:+} s", ms / 1_000);
-        problems
-            .push(problem(message, "Synchronize all nodes with NTP: `timedatectl set-ntp true`.".to_owned()));
+        problems.push(MemberProblem {
+            kind: AttentionKind::Clock,
+            message: format!("The clock of {node} differs from the mesh's time by {:+} s", ms / 1_000),
+            fix: "Synchronize all nodes with NTP: `timedatectl set-ntp true`.".to_owned(),
+            about: Some(node.clone()),
+            effect: "Budgets follow the mesh's time, but checks of signatures and certificates may fail."
+                .to_owned(),
+        });
     }
     let ahead = status
         .ledger_ahead
@@ -108,7 +149,8 @@ fn clock_problems(status: &ClockStatus, is_leader: bool, level: u16) -> Vec<Memb
         let fix = format!(
             "Correct the clocks. If they are right, run {first}`portolan budgets ledger accept-time`."
         );
-        problems.push(problem(message, fix));
+        let effect = "Budgets may reset at the wrong time.".to_owned();
+        problems.push(MemberProblem { kind: AttentionKind::Clock, message, fix, about: None, effect });
     }
     problems
 }
@@ -123,7 +165,7 @@ mod tests {
     fn a_write_that_is_unfinished_for_two_seconds_is_a_problem_of_its_node() {
         let message = |age_s| Some(disk_problem(&"e1".parse().unwrap(), age_s, "it fails")?.message);
         assert_eq!(message(1), None);
-        assert_eq!(message(2).unwrap(), "The disk of e1 has hung for 2 s, so it fails");
+        assert_eq!(message(2).unwrap(), "The disk of e1 has hung for 2 s");
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub(super) struct Timers {
     unsuspended_since: BTreeMap<Condition, Mono>,
 }
 
-/// One comparison of the mesh with the recorded conditions, except those of end users.
+/// One comparison of the mesh with the recorded conditions, except those of end users and problems.
 pub(super) struct Comparison<'a> {
     recorded: &'a SharedMap<Condition, Occurrence>,
     /// The conditions that were decided. The other recorded ones have ended.
@@ -193,9 +193,11 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// The recorded conditions before those of end users, which sort last and may be many.
+/// The recorded conditions before those of end users and problems, which sort last and may be many.
 fn without_users(recorded: &SharedMap<Condition, Occurrence>) -> impl Iterator<Item = &Condition> {
-    recorded.keys().take_while(|condition| !matches!(condition, Condition::UserThreshold(_)))
+    recorded
+        .keys()
+        .take_while(|condition| !matches!(condition, Condition::UserThreshold(_) | Condition::Problem(_)))
 }
 
 /// Whether `now` is another occurrence than the recorded one, or a higher level of it.

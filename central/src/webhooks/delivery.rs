@@ -29,6 +29,8 @@ struct LocalProgress {
     failures: u32,
     /// The endpoint's count of lost events when it was last logged.
     lost: u64,
+    /// The last event that this node delivered past the queue.
+    unqueued: Option<QueuedEvent>,
 }
 
 impl Webhooks {
@@ -40,6 +42,7 @@ impl Webhooks {
         let mut local = LocalProgress::default();
         let mut was_leader = false;
         loop {
+            self.deliver_unqueued(&endpoint, &mut local).await;
             let is_leader = self.mesh.consensus.is_leader();
             let pause = match (std::mem::replace(&mut was_leader, is_leader), is_leader) {
                 (true, true) => self.deliver_next(&endpoint, &mut local).await,
@@ -50,6 +53,24 @@ impl Webhooks {
                 }
             };
             self.mesh.host.sleep(pause).await;
+        }
+    }
+
+    async fn deliver_unqueued(&self, endpoint: &WebhookConfig, local: &mut LocalProgress) {
+        let Some(event) = self.unqueued.lock().clone() else { return };
+        if local.unqueued.as_ref() == Some(&event)
+            || endpoint.events.iter().all(|kind| *kind != event.content.kind)
+        {
+            return;
+        }
+        let sent = self.send(endpoint, &event).await;
+        self.metrics.record_webhook_attempt(&endpoint.name, sent.is_ok());
+        match sent {
+            Ok(()) => (local.unqueued, local.failures) = (Some(event), 0),
+            Err(why) => {
+                tracing::warn!(webhook = %endpoint.name, id = event.id(), %why, "an event was not delivered; retrying");
+                self.mesh.host.sleep(self.retry_delay(local, &why)).await;
+            }
         }
     }
 
@@ -103,10 +124,15 @@ impl Webhooks {
             tracing::warn!(webhook = %endpoint.name, id = event.id(), why, "an event was not delivered; it stays queued");
             self.commit(endpoint, event.number, Some(why)).await;
         }
+        self.retry_delay(local, &error)
+    }
+
+    /// Counts a failure.
+    fn retry_delay(&self, local: &mut LocalProgress, error: &SendError) -> Duration {
         let delay = BACKOFF.delay(local.failures, self.mesh.host.random_u64());
         local.failures = local.failures.saturating_add(1);
         match error {
-            SendError::Refused { retry_after: Some(wait), .. } => delay.max(wait.min(MAX_RETRY_AFTER)),
+            SendError::Refused { retry_after: Some(wait), .. } => delay.max(MAX_RETRY_AFTER.min(*wait)),
             _other => delay,
         }
     }

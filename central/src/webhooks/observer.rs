@@ -102,7 +102,7 @@ impl Webhooks {
     }
 
     /// `recorded` is the state that the changes were found against.
-    async fn commit_changes(&self, recorded: &WebhookState, changes: Vec<ConditionChange>) {
+    pub(crate) async fn commit_changes(&self, recorded: &WebhookState, changes: Vec<ConditionChange>) {
         let consensus = &self.mesh.consensus;
         let endpoints: BTreeSet<Name> = self.current().into_iter().map(|endpoint| endpoint.name).collect();
         let has_new_endpoint = endpoints.iter().any(|name| !recorded.endpoints.contains_key(name));

@@ -7,7 +7,7 @@ use base::{Feature, Role, WallMs};
 use mesh::{ConnectionPurpose, MeshError};
 use runtime::StopHandle;
 use serde::de::DeserializeOwned;
-use wire::control::NodeAddr;
+use wire::control::{CertificateExpiries, NodeAddr};
 use wire::exchange::{DEREGISTRATION, Exchange, RENEWAL};
 use wire::identity::IdentityRequest;
 
@@ -25,6 +25,8 @@ impl ControlClient {
         let renew = || self.request(&RENEWAL, IdentityRequest::Renew);
         let report = |at: WallMs| {
             self.options.certificate_expiry.set(i64::try_from(at.as_millis() / 1_000).unwrap_or(i64::MAX));
+            let listener = self.options.listener_certificates.first_expiry();
+            self.session.set_certificates(CertificateExpiries { node: Some(at), listener });
         };
         tokio::select! {
             biased;

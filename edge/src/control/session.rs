@@ -11,7 +11,7 @@ use runtime::{Host, Lock, StopToken};
 use telemetry::metrics::UnknownUsageMetrics;
 use tokio::sync::{Notify, watch};
 use wire::catalog::{Catalog, Change};
-use wire::control::{EdgeHealth, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
+use wire::control::{CertificateExpiries, EdgeHealth, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
 use wire::identity::NodeDirectory;
 use wire::ledger::ReceiptBatch;
 use wire::recovery::{EdgeProgress, RecordsPart, keys_digest};
@@ -66,6 +66,7 @@ struct SessionState {
     /// The tokenizers that central knows to be missing here.
     missing: Arc<Vec<MissingTokenizer>>,
     rtts: NodeRtts,
+    certificates: CertificateExpiries,
 }
 
 /// The next step after a message from central.
@@ -216,6 +217,10 @@ impl ControlSession {
         self.state.lock().rtts = rtts;
     }
 
+    pub(super) fn set_certificates(&self, certificates: CertificateExpiries) {
+        self.state.lock().certificates = certificates;
+    }
+
     /// Handles a message from central. A configuration takes effect only through [`ControlSession::take_installation`].
     ///
     /// # Errors
@@ -357,6 +362,7 @@ impl ControlSession {
                 self.unknown_usage.iter().flat_map(|usage| usage.recent(self.host.now())).collect(),
             ),
             oldest_write_age_s: Since(self.host.oldest_write_age().as_secs()),
+            certificates: Since(state.certificates.clone()),
         }
     }
 

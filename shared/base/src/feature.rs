@@ -144,6 +144,8 @@ features! {
     SharedAccountRates = 4,
     /// A rollback can be of one change or one object, and keeps the tenants of minted keys.
     PartialRollback = 4,
+    /// The leader records problems, and queues their events.
+    ProblemEvents = 4,
     /// A region can be renamed.
     RegionRename = 4,
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use base::{Epoch, Era, Incarnation, ModelName, Name, Only, RegionName, Role, Since, Stamp};
+use base::{Epoch, Era, Incarnation, ModelName, Name, Only, RegionName, Role, Since, Stamp, WallMs};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{CatalogObject, Change};
@@ -241,6 +241,16 @@ pub struct EdgeHealth {
     pub unknown_counters: Since<3, Vec<(String, ModelName)>>,
     /// The age of its oldest unfinished write to disk, in whole seconds.
     pub oldest_write_age_s: Since<4, u64>,
+    pub certificates: Since<4, CertificateExpiries>,
+}
+
+/// When a node's certificates expire.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateExpiries {
+    /// The certificate that identifies the node in the mesh.
+    pub node: Option<WallMs>,
+    /// The first to expire of those that its listeners read from files, with the file.
+    pub listener: Option<(WallMs, String)>,
 }
 
 /// A tokenizer that models use but an edge could not load.

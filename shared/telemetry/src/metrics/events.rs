@@ -1,11 +1,11 @@
-//! Metrics of webhooks and of the export of receipts to Kafka.
+//! Metrics of problems, of webhooks and of the export of receipts to Kafka.
 
 use base::Name;
 
 use super::{Counter, Gauge, metrics, signed};
 
 metrics! {
-    /// Metric handles of webhooks and Kafka. Cheap to clone.
+    /// Metric handles of problems, webhooks and Kafka. Cheap to clone.
     pub struct EventMetrics {
         webhook_attempts: Counter[webhook, result] = "portolan_webhook_attempts",
             "Attempts of this node to deliver an event, by webhook and result (ok, failed)";
@@ -13,6 +13,8 @@ metrics! {
             "Events that wait for delivery, by webhook, at the central leader; 0 elsewhere";
         webhook_lost: Gauge[webhook] = "portolan_webhook_lost_events",
             "Events that expired before their delivery, by webhook, at the central leader; 0 elsewhere";
+        problems: Gauge[kind, severity] = "portolan_problems",
+            "Open problems that this central node lists, by kind and severity (critical, warning, notice)";
         pub kafka_behind: Gauge = "portolan_kafka_behind_receipts",
             "Receipts that Kafka has not acknowledged yet, counted up to a million, at the central \
              leader; 0 elsewhere";
@@ -25,6 +27,11 @@ metrics! {
 }
 
 impl EventMetrics {
+    /// Sets the number of open problems of one kind and severity.
+    pub fn set_problems(&self, kind: &str, severity: &str, count: u64) {
+        self.problems.with([kind, severity]).set(signed(count));
+    }
+
     /// Counts an attempt to deliver an event.
     pub fn record_webhook_attempt(&self, webhook: &Name, is_success: bool) {
         let result = if is_success { "ok" } else { "failed" };

@@ -53,6 +53,7 @@ async fn a_central_node_keeps_every_released_series() {
     central.issuers.record_fetch(&name, true);
     central.issuers.set_expiries([(&name, DATE)].into_iter());
     central.events.record_webhook_attempt(&name, false);
+    central.events.set_problems("clock", "warning", 1);
     central.events.set_webhook_queue(&name, 2, 3);
     record_shared(&central.certificates, &central.recalls, &central.keys, &central.acme);
     number(

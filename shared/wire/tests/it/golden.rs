@@ -462,6 +462,7 @@ fn to_central() -> Vec<ToCentral> {
             open_files: None.into(),
             unknown_counters: Vec::new().into(),
             oldest_write_age_s: 0.into(),
+            certificates: wire::control::CertificateExpiries::default().into(),
         }),
         ToCentral::Bye,
     ]
