@@ -117,8 +117,7 @@ fn reachable_host(machine: &MachineRequest, source: IpAddr) -> Result<HostPort, 
     let host = machine.host.clone().unwrap_or_else(|| source.to_string());
     let at = HostPort::try_from(HostPort { host, port: machine.port }.to_string())?;
     let ip = at.address().map(|address| address.ip().to_canonical());
-    let is_loopback = at.host == "localhost" || ip.is_some_and(|ip| ip.is_loopback());
-    let problem = if is_loopback && !source.is_loopback() {
+    let problem = if at.is_loopback() && !source.is_loopback() {
         "a loopback address"
     } else if at.port == 0 || ip.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
         "not the address of a node"

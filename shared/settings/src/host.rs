@@ -24,6 +24,12 @@ impl HostPort {
         Some(SocketAddr::new(self.host.parse().ok()?, self.port))
     }
 
+    /// Whether the host is `localhost` or a loopback address.
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.address().is_some_and(|at| at.ip().to_canonical().is_loopback())
+    }
+
     /// The literal address; for a name, `0.0.0.0` with the port, which stands for "not resolved yet".
     #[must_use]
     pub fn address_or_unspecified(&self) -> SocketAddr {

@@ -59,8 +59,7 @@ async fn find_console(admin: &AdminClient, options: &ConsoleArgs) -> Result<(Con
 fn tunnel_hint(url: &str, member: &str) -> Option<String> {
     let console: SocketAddr = url.strip_prefix("http://")?.split('/').next()?.parse().ok()?;
     let member: HostPort = member.parse().ok()?;
-    let is_local = member.host == "localhost" || member.address().is_some_and(|at| at.ip().is_loopback());
-    (console.ip().is_loopback() && !is_local).then(|| {
+    (console.ip().is_loopback() && !member.is_loopback()).then(|| {
         format!("From another machine, first run `ssh -L {}:{console} {}`.", console.port(), member.host)
     })
 }

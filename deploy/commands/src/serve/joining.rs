@@ -180,7 +180,9 @@ fn check_arguments(invitation: &MachineInvitation, arguments: &Serve) -> CliResu
         return Err(CliError::new(ExitReason::Usage, message).hint("omit --region"));
     }
     match &arguments.advertise {
-        Some(own) if is_loopback(own) && !host_ports(&invitation.members).iter().all(is_loopback) => {
+        Some(own)
+            if own.is_loopback() && !host_ports(&invitation.members).iter().all(HostPort::is_loopback) =>
+        {
             let message = format!("{own} is a loopback address, which the other machines cannot reach");
             Err(CliError::new(ExitReason::Usage, message)
                 .hint("omit --advertise, or give this machine's address on the network"))
@@ -206,7 +208,7 @@ fn explain(failure: &JoinFailure, members: &[HostPort]) -> CliError {
     match failure {
         JoinFailure::Refused(_) => invalid(failure.to_string()).hint(NEW_TOKEN_HINT),
         JoinFailure::Clock(_) => CliError::local(failure).hint(CLOCK_HINT),
-        JoinFailure::Untrusted(_) | JoinFailure::Unavailable(_) if members.iter().all(is_loopback) => {
+        JoinFailure::Untrusted(_) | JoinFailure::Unavailable(_) if members.iter().all(HostPort::is_loopback) => {
             CliError::new(ExitReason::Unreachable, failure).hint(
                 "the token has only loopback addresses; start the first machine with --advertise and its address on the network, and create another token",
             )
@@ -297,10 +299,6 @@ fn listen_address(host: &Host, public: SocketAddr) -> SocketAddr {
 
 fn host_ports(pairs: &[(String, u16)]) -> Vec<HostPort> {
     pairs.iter().map(|(host, port)| HostPort { host: host.clone(), port: *port }).collect()
-}
-
-fn is_loopback(at: &HostPort) -> bool {
-    at.host == "localhost" || at.address().is_some_and(|at| at.ip().is_loopback())
 }
 
 fn invalid(message: String) -> CliError {
