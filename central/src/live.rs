@@ -10,6 +10,7 @@ mod feeds;
 mod history;
 pub(crate) mod models;
 pub(crate) mod snapshot;
+pub(crate) mod spend;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -60,6 +61,7 @@ pub(crate) struct LiveView {
     status: StatusCollector,
     regions: Arc<RegionScheduler>,
     usage: UsageService,
+    pub(crate) spend: Lock<Arc<spend::SpendCheck>>,
     /// The node's start, or the end of its last pause.
     listening_since: Lock<Mono>,
     checks: CheckCache,
@@ -83,6 +85,7 @@ impl LiveView {
             status: status.clone(),
             regions: Arc::clone(regions),
             usage: usage.clone(),
+            spend: Lock::default(),
             listening_since: Lock::new(status.host.now()),
             checks: CheckCache::default(),
             feeds: Feeds::default(),
@@ -168,6 +171,7 @@ impl LiveView {
             catalog: Arc::new(catalog.with_discovered(reports.discovered(now))),
             agreed,
             due_epoch,
+            spend: Arc::clone(&self.spend.lock()),
             edges,
             reports,
             listening,

@@ -102,6 +102,7 @@ impl EffectPublisher {
             }
             StateEffect::Receipts(receipts) => self.metrics.receipts(receipts.len()),
             StateEffect::ReceiptsStaged(count) => self.metrics.receipts(count),
+            StateEffect::ReceiptsSummed(_totals) => {}
             StateEffect::Closed { edge, incarnation, crash } => {
                 if !crash.is_empty() {
                     tracing::warn!(%edge, %incarnation, charges = crash.len(), "a crashed edge is charged what it may have spent");

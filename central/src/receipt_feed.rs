@@ -4,9 +4,11 @@
 //! it. The queue is bounded at its source: the leader admits no receipts to the log while the stores cannot take them.
 //! Receipts that are still queued when a snapshot replaces their entries are saved beside it.
 
+mod meter;
 mod pending;
 mod saved;
 
+pub(crate) use meter::{SpendMeter, Spender};
 pub(crate) use saved::PENDING_FILE;
 
 use std::io;
@@ -116,6 +118,7 @@ pub(crate) struct FeedQueue {
     pub(crate) dir: PathBuf,
     items: mpsc::UnboundedSender<WriterCommand>,
     pub(crate) pending: Lock<PendingReceipts>,
+    pub(crate) meter: Lock<SpendMeter>,
     /// Wakes the writer before its next regular write.
     pub(crate) write_due: Notify,
     pub(crate) status: watch::Sender<UsageStoreStatus>,
@@ -135,9 +138,10 @@ impl ReceiptFeed {
         Self(Some(queue))
     }
 
-    /// Queues the receipts among the effects of the entry `revision`, which was proposed at `taken`.
+    /// Meters and queues the receipts among the effects of the entry `revision`, which was proposed at `taken`.
     pub(crate) fn effects(&self, revision: Revision, taken: WallMs, effects: &[StateEffect]) {
         let Some(queue) = &self.0 else { return };
+        queue.meter.lock().record(effects, taken);
         let Some(receipts) = receipts(effects) else { return };
         let mut pending = queue.pending.lock();
         pending.push(EntryReceipts { revision, taken, receipts });
@@ -184,6 +188,7 @@ impl FeedQueue {
             dir: dir.to_owned(),
             items,
             pending: Lock::default(),
+            meter: Lock::default(),
             write_due: Notify::new(),
             status: watch::Sender::new(UsageStoreStatus::default()),
             reserve: Arc::new(DiskReserve::new(host, dir)),

@@ -36,7 +36,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use usage_store::{StoreLocation, UnexportedReceipts, UsageReader, UsageStore, UsageStoreError};
 
 use crate::consensus::{Consensus, ReadError};
-use crate::receipt_feed::{FeedError, FeedQueue, ReceiptFeed, UsageStoreStatus, WriterCommand};
+use crate::receipt_feed::{FeedError, FeedQueue, ReceiptFeed, SpendMeter, UsageStoreStatus, WriterCommand};
 use writer::UsageWriter;
 
 /// The store's file in the data directory. SQLite keeps two more beside it.
@@ -236,6 +236,10 @@ impl UsageService {
 
     pub(crate) fn status(&self) -> UsageStoreStatus {
         self.status.borrow().clone()
+    }
+
+    pub(crate) fn meter(&self) -> &Lock<SpendMeter> {
+        &self.queue.meter
     }
 
     /// The time from which hourly totals are retained.

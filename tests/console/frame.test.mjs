@@ -257,7 +257,8 @@ test("a budget's outlook follows its recent rate, and one burst forecasts no mon
     const evening = 80_000_000;
     const read = (budget, limit, spending) =>
       spending.map((spent, step) => outlook({ budget, limit, spent, scope: "key k", window: "day", since: 1, until: 86_400_000 }, evening + step * 30_000).text);
-    return [read("fast", 25, [1, 10]), read("idle", 25, [10, 10]), read("burst", 1000, [10, 20])];
+    const surge = outlook({ budget: "surge", limit: 25, spent: 1, spend_per_min: 30, scope: "key k", window: "day", since: 1, until: 86_400_000 }, evening);
+    return [read("fast", 25, [1, 10]), read("idle", 25, [10, 10]), read("burst", 1000, [10, 20]), surge.text];
   });
-  assert.deepEqual(shown, [["96% left", "Runs out within a minute"], ["60% left", "Lasts until reset"], ["99% left", "98% left"]]);
+  assert.deepEqual(shown, [["96% left", "Runs out within a minute"], ["60% left", "Lasts until reset"], ["99% left", "98% left"], "Runs out within a minute"]);
 });

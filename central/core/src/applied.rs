@@ -143,6 +143,8 @@ pub enum StateEffect {
     Receipts(Arc<Vec<(Name, Receipt)>>),
     /// This many receipts were applied for the first time by their totals; ClickHouse has them.
     ReceiptsStaged(usize),
+    /// Staged receipts were published, with these [`crate::usage_store::key_totals`].
+    ReceiptsSummed(Vec<(u64, Receipt)>),
     /// An incarnation is closed permanently.
     Closed {
         edge: Name,

@@ -20,6 +20,8 @@ const FIRST_STAGED_PLACE: u64 = PLACES_PER_ENTRY / 2;
 const MAX_STAGED_RANGES: usize = 65_536;
 /// Maximum number of sums in a step: under 10 MB with the longest names.
 const MAX_KEY_TOTALS: usize = 16_384;
+/// The resolution in time of [`key_totals`], and so of the rates of keys.
+pub const SPEND_SLICE_MS: u64 = 10_000;
 
 /// Where a mesh keeps its usage. The last phase is final.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -119,12 +121,13 @@ pub struct PublishedStep {
     pub totals: Vec<(u64, Receipt)>,
 }
 
-/// For each kind, key and model: the number of receipts, and one with their sums and their latest time. It stops reading
-/// when it has as many sums as fit a log entry.
+/// For each kind, key, model and slice of time: the number of receipts, and one with their sums and their latest time.
+/// It stops reading when it has as many sums as fit a log entry.
 pub fn key_totals<'a>(receipts: impl Iterator<Item = &'a Receipt>) -> Vec<(u64, Receipt)> {
     let mut totals = BTreeMap::new();
     for one in receipts {
-        let key = (&one.key, &one.model, &one.tenant, one.tenant_generation.0, &one.app, one.kind);
+        let slice = one.at.as_millis() / SPEND_SLICE_MS;
+        let key = (&one.key, &one.model, &one.tenant, one.tenant_generation.0, &one.app, one.kind, slice);
         let (count, sum) = totals.entry(key).or_insert_with(|| (0_u64, empty_sum(one)));
         *count += 1;
         sum.at = sum.at.max(one.at);
@@ -132,11 +135,21 @@ pub fn key_totals<'a>(receipts: impl Iterator<Item = &'a Receipt>) -> Vec<(u64, 
         sum.usage.input = sum.usage.input.saturating_add(one.usage.input);
         sum.usage.cached_input = sum.usage.cached_input.saturating_add(one.usage.cached_input);
         sum.usage.output = sum.usage.output.saturating_add(one.usage.output);
+        if lacks_provider_price(one) {
+            sum.provider.clone_from(&one.provider);
+            sum.routing.unpriced.0 = true;
+        }
         if totals.len() >= MAX_KEY_TOTALS {
             break;
         }
     }
     totals.into_values().collect()
+}
+
+/// Whether a provider bills a request that had no price. A self-hosted model needs none.
+#[must_use]
+pub const fn lacks_provider_price(receipt: &Receipt) -> bool {
+    receipt.routing.0.unpriced.0 && receipt.provider.is_some()
 }
 
 fn empty_sum(of: &Receipt) -> Receipt {

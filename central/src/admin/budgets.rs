@@ -1,6 +1,7 @@
 //! Lists the open windows of budgets, whole or in pages. A page reads only its own budgets' accounts.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
@@ -81,8 +82,12 @@ async fn read_page(
             leases.extend(its_leases);
         }
     }
+    let spend = Arc::clone(&admin.live.spend.lock());
     let respond = move || {
-        let budgets = accounts(&catalog, &budgets, rows, leases, now);
+        let mut budgets = accounts(&catalog, &budgets, rows, leases, now);
+        for account in &mut budgets {
+            account.spend_per_min = Some(Amount(spend.rate_of(&account.budget))).filter(|rate| rate.0 > 0);
+        }
         api::BudgetsResponse { budgets, next }
     };
     admin.compute(respond).await
@@ -197,6 +202,7 @@ fn account(
     api::BudgetAccount {
         budget: budget.name.clone(),
         tenant: None,
+        spend_per_min: None,
         scope: status::scope(&budget.scope),
         unit: budget.unit,
         window: budget.window,

@@ -15,7 +15,10 @@ use central_core::access::{Permission, Reach};
 use ring::digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use usage_store::{Dimension, GroupTotal, HOUR_MS, ListingCursor, ReceiptQuery, UsageFilter, UsageQuery};
+use usage_store::{
+    Dimension, GroupTotal, HOUR_MS, ListingCursor, MINUTE_MS, ReceiptQuery, UsageFilter, UsageQuery,
+    UsageStoreError,
+};
 use wire::catalog::{Catalog, Tenant};
 
 use super::http::error::AdminError;
@@ -23,7 +26,7 @@ use super::http::extract::QueryParams;
 use super::http::routes::{Route, Routes};
 use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
-use crate::usage::Freshness;
+use crate::usage::{Freshness, UsageError};
 
 /// Default and maximum number of usage rows per page.
 const ROW_LIMITS: (usize, usize) = (1_000, 10_000);
@@ -74,7 +77,7 @@ fn describe_filters(route: &mut Route) {
     route
         .query::<String>(
             "since",
-            &format!("The earliest end of a request: {TIME}. Totals cover whole hours."),
+            &format!("The earliest end of a request: {TIME}. A report states the period that it covers."),
         )
         .query::<String>("until", &format!("The latest end of a request: {TIME}."))
         .query::<String>("user", "Only this end user, by name.")
@@ -97,35 +100,47 @@ pub(super) async fn totals(
         return Ok(Json(api::UsageResponse::Lifetime(lifetime_totals(&admin, &reach).await?)));
     }
     let catalog = admin.consensus.read(central_core::ReplicatedState::shared_catalog);
-    let params = UsageParams::parse(&pairs, admin.host.wall())?.authorized(&reach, &catalog)?;
+    let now = admin.host.wall();
+    let params = UsageParams::parse(&pairs, now)?.authorized(&reach, &catalog)?.with_precision(now);
     if params.request.is_some() {
         return Err(AdminError::bad_request("request is only valid for GET /v1/receipts"));
     }
     let after = params.cursor.map(|cursor| serde_json::from_str(&cursor)).transpose();
     let after =
         after.map_err(|_bad| AdminError::bad_request("invalid cursor; use `next` of the last response"))?;
-    let by = params.by.clone();
-    let filter = params.filter.clone();
     let is_first = after.is_none();
-    let query = UsageQuery {
+    let mut query = UsageQuery {
         by: params.by,
         filter: params.filter,
         after,
         limit: page_limit(params.limit, ROW_LIMITS)?,
     };
-    let usage =
-        admin.usage.queries(&admin.consensus, Freshness::partial_if(params.partial)).during(filter.period());
-    let totals = usage.totals(query).await?;
+    let usage = admin
+        .usage
+        .queries(&admin.consensus, Freshness::partial_if(params.partial))
+        .during(query.filter.period());
+    let mut totals = usage.totals(query.clone()).await;
+    let needs_hours = match &totals {
+        Ok(page) => page.kept_from > query.filter.since,
+        Err(error) => matches!(error, UsageError::Store(UsageStoreError::QueryTooLarge { .. })),
+    };
+    // Hourly totals still cover a period whose receipts are pruned or too many.
+    if needs_hours && query.filter.is_exact && !query.by.contains(&Dimension::Minute) {
+        query.filter.is_exact = false;
+        totals = usage.totals(query.clone()).await;
+    }
+    let totals = totals?;
+    let UsageQuery { by, filter, .. } = query;
+    let (since, until) = filter.covered_period();
     let suspects = if is_first && totals.groups.is_empty() { filter.equal } else { Vec::new() };
     let unknown = filters::unknown(&admin, &reach, suspects).await?;
     let last = totals.groups.last().filter(|_group| totals.more);
     let next = last.and_then(|group| serde_json::to_string(&group.values).ok());
-    let hour_start = |ms: u64| WallMs::from_millis(ms.saturating_mul(HOUR_MS));
     let report = api::UsageReport {
-        since: filter.since.map(|since| hour_start(since.as_millis() / HOUR_MS)),
-        until: filter.until.map(|until| hour_start(until.as_millis().div_ceil(HOUR_MS))),
+        since,
+        until,
         missing_entries: usage.missing_entries(),
-        kept_from: totals.kept_from,
+        kept_from: totals.kept_from.filter(|from| Some(*from) > since),
         rows: totals.groups.into_iter().map(|group| row(&by, group)).collect(),
         next,
         by,
@@ -227,6 +242,20 @@ impl UsageParams {
         Ok(self.within(reach, catalog))
     }
 
+    /// Makes totals exact if they are by the minute, by default of one hour, or if their period is at most an hour.
+    fn with_precision(mut self, now: WallMs) -> Self {
+        let filter = &mut self.filter;
+        let hour_before =
+            WallMs::from_millis(filter.until.unwrap_or(now).as_millis().saturating_sub(HOUR_MS));
+        if self.by.contains(&Dimension::Minute) {
+            filter.since.get_or_insert(hour_before);
+            filter.is_exact = true;
+        } else {
+            filter.is_exact = filter.since >= Some(hour_before) && filter.covered_period() != filter.period();
+        }
+        self
+    }
+
     /// Adds the tenant filter.
     fn within(mut self, reach: &Reach, catalog: &Catalog) -> Self {
         if let Reach::Tenants(tenants) = reach {
@@ -320,6 +349,7 @@ fn parse_cursor(text: &str) -> Result<ListingCursor, AdminError> {
 fn row(by: &[Dimension], group: GroupTotal) -> api::UsageGroup {
     let value = |(by, value): (&Dimension, String)| {
         let value = match by {
+            Dimension::Minute => start(&value, MINUTE_MS),
             Dimension::Hour => start(&value, HOUR_MS),
             Dimension::Day | Dimension::Week | Dimension::Month => start(&value, DAY_MS),
             _other => value,
@@ -337,7 +367,7 @@ fn non_empty(value: &str) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
 }
 
-/// Formats the start of the hour or day with this index since the Unix epoch.
+/// Formats the start of the minute, hour or day with this index since the Unix epoch.
 fn start(number: &str, ms: u64) -> String {
     let seconds = number.parse::<i64>().unwrap_or_default().saturating_mul((ms / 1_000).cast_signed());
     let start = OffsetDateTime::from_unix_timestamp(seconds).ok().and_then(|at| at.format(&Rfc3339).ok());
@@ -371,6 +401,18 @@ mod tests {
             assert!(read(bad).is_err(), "{bad}");
         }
         assert_eq!(start("0000472222", HOUR_MS), "2023-11-14T22:00:00Z");
+    }
+
+    #[test]
+    fn short_periods_and_minutes_are_exact() {
+        let now = WallMs::from_millis(100 * HOUR_MS + 30 * MINUTE_MS);
+        let minutes_covered = |name: &str, value: &str| {
+            let params = UsageParams::parse(&[(name.to_owned(), value.to_owned())], now).unwrap();
+            params.with_precision(now).filter.covered_period().0.map(|since| now.since(since).as_secs() / 60)
+        };
+        assert_eq!(["1m", "1h", "2h"].map(|age| minutes_covered("since", age)), [1, 60, 150].map(Some));
+        assert_eq!(minutes_covered("by", "minute"), Some(60));
+        assert_eq!(minutes_covered("by", "key"), None);
     }
 
     #[test]

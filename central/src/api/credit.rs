@@ -50,6 +50,9 @@ pub struct BudgetAccount {
     /// The limit less spending, shown as "remaining". A rolling budget counts only recent spending.
     #[serde(default)]
     pub unspent: Option<Amount>,
+    /// In the list of budgets: the nano-dollars a minute that its keys spend now, of those that spend at least $0.50.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spend_per_min: Option<Amount>,
     /// Cost of calls beyond their holds. Part of `spent`, and deducted before any new grant.
     pub debt: Amount,
     /// Credit that lost edges may have spent; part of `spent`.

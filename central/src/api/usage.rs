@@ -39,9 +39,10 @@ pub struct UsageRow {
 pub struct UsageReport {
     /// The dimensions that the totals are grouped by.
     pub by: Vec<Dimension>,
-    /// Lower bound on the calls' end time, rounded to an hour; `None` for no bound.
+    /// Lower bound on the calls' end time; `None` for no bound. The period is widened to whole hours, unless the report
+    /// is by `minute`, or covers at most an hour whose receipts are retained.
     pub since: Option<WallMs>,
-    /// Upper bound on the calls' end time, rounded to an hour; `None` for now.
+    /// Upper bound on the calls' end time; `None` for now.
     pub until: Option<WallMs>,
     /// Log entries whose receipts this node lacks and did not count. Non-zero only with `partial`.
     pub missing_entries: u64,

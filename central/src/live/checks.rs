@@ -1,27 +1,18 @@
 //! The parts of a summary that take a request or a scan. They are refreshed only for viewers, who share the results.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name, NanoUsd, WallMs};
-use central_core::ReplicatedState;
-use central_core::ledger::LedgerRow;
 use runtime::Lock;
 use usage_store::{Dimension, UsageFilter, UsageQuery};
-use wire::catalog::{BudgetScope, Catalog, Window};
 
 use super::{LiveFilter, LiveView};
+use crate::api;
 use crate::usage::Freshness;
-use crate::{api, ledger_scan};
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
-const BUDGETS_TTL: Duration = Duration::from_secs(5);
-/// A budget is low once this share of it is spent.
-const LOW_PERCENT: u64 = 90;
-/// Maximum number of low budgets that are named.
-const MAX_LOW_BUDGETS: usize = 10;
 const DAY_MS: u64 = 86_400_000;
 
 /// The latest results, and a lock per check so that only one task repeats it.
@@ -29,14 +20,12 @@ const DAY_MS: u64 = 86_400_000;
 pub(crate) struct CheckCache {
     results: Lock<CheckResults>,
     members_turn: tokio::sync::Mutex<()>,
-    budgets_turn: tokio::sync::Mutex<()>,
 }
 
 /// The results of the checks that have run. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CheckResults {
     pub(crate) members: Option<Arc<MemberCheck>>,
-    pub(crate) budgets: Option<Arc<BudgetCheck>>,
 }
 
 /// The central nodes' responses to a status request.
@@ -47,16 +36,6 @@ pub(crate) struct MemberCheck {
     pub(crate) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
     /// Provider keys that a node has suspended, wholly or for some model.
     pub(crate) suspended_keys: Vec<api::KeyRow>,
-}
-
-/// The budgets that are nearly or wholly spent.
-#[derive(Debug)]
-pub(crate) struct BudgetCheck {
-    pub(crate) at: Mono,
-    /// Names and the percentage spent, highest first.
-    pub(crate) low: Vec<(Name, u64)>,
-    /// The number of further low budgets.
-    pub(crate) omitted: usize,
 }
 
 /// The cost of the requests since midnight UTC.
@@ -76,7 +55,7 @@ impl CheckCache {
 impl LiveView {
     /// Repeats the checks whose results have expired. Takes a second if a central node does not answer.
     pub(crate) async fn refresh_checks(&self) {
-        futures_util::future::join(Box::pin(self.check_members()), self.check_budgets()).await;
+        Box::pin(self.check_members()).await;
     }
 
     async fn check_members(&self) {
@@ -120,19 +99,6 @@ impl LiveView {
         problems.collect()
     }
 
-    async fn check_budgets(&self) {
-        let _turn = self.checks.budgets_turn.lock().await;
-        if self.checks.latest().budgets.is_some_and(|check| self.host.now() < check.at + BUDGETS_TTL) {
-            return;
-        }
-        let rows = ledger_scan::rows(&self.status.consensus).await;
-        let catalog = self.status.consensus.read(ReplicatedState::shared_catalog);
-        let at = self.host.now();
-        if let Ok(check) = self.host.compute(move || BudgetCheck::of(&catalog, &rows, at)).await {
-            self.checks.results.lock().budgets = Some(Arc::new(check));
-        }
-    }
-
     /// Needs no majority. `None` if the store fails.
     pub(crate) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
         let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
@@ -148,27 +114,4 @@ impl LiveView {
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
         Some(SpendSample { at, cost, is_partial: usage.missing_entries() > 0 })
     }
-}
-
-impl BudgetCheck {
-    fn of(catalog: &Catalog, rows: &[LedgerRow], at: Mono) -> Self {
-        let mut low: Vec<_> = rows.iter().filter_map(|row| low_budget(catalog, row)).collect();
-        low.sort_by_key(|(_name, percent)| Reverse(*percent));
-        let omitted = low.len().saturating_sub(MAX_LOW_BUDGETS);
-        low.truncate(MAX_LOW_BUDGETS);
-        Self { at, low, omitted }
-    }
-}
-
-/// Budgets per user and budgets that act as rate limits are exhausted routinely, so they are left out.
-fn low_budget(catalog: &Catalog, row: &LedgerRow) -> Option<(Name, u64)> {
-    let percent = (u128::from(row.spent.0) * 100).checked_div(row.limit.0.into())?;
-    let percent = u64::try_from(percent).unwrap_or(u64::MAX);
-    if !row.open || percent < LOW_PERCENT {
-        return None;
-    }
-    let budget = catalog.budgets.get(&row.name).filter(|budget| budget.id == row.budget)?;
-    let is_routine = matches!(budget.scope, BudgetScope::EachUser(..))
-        || matches!(budget.window, Window::Minute | Window::Rolling { .. });
-    (!is_routine).then(|| (row.name.clone(), percent))
 }

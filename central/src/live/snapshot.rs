@@ -35,6 +35,7 @@ pub(crate) struct MeshSnapshot {
     pub(crate) agreed: Arc<RegionsState>,
     /// The newest epoch that every edge should have applied by now.
     pub(crate) due_epoch: Option<Epoch>,
+    pub(crate) spend: Arc<super::spend::SpendCheck>,
     pub(crate) edges: BTreeMap<Name, RunningEdge>,
     pub(crate) reports: EdgeReports,
     /// How long this node has run without a pause.

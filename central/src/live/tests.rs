@@ -321,6 +321,7 @@ fn silent_mesh() -> MeshSnapshot {
         catalog: Arc::new(catalog),
         agreed: Arc::new(agreed),
         due_epoch: None,
+        spend: Arc::default(),
         edges: EDGES.map(edge).into(),
         reports: EdgeReports::default(),
         listening: SECOND * 60,

@@ -217,6 +217,7 @@ fn start_services(
         host.spawn("key-pauses", pauses).abort_on_drop(),
         host.spawn("shared-limits", limits).abort_on_drop(),
     ];
+    tasks.push(host.spawn("live-spend", Arc::clone(&admin.live).watch_spend()).abort_on_drop());
     tasks.extend(admin.regions.tasks(&config.data));
     tasks.push(host.spawn("live-history", Arc::clone(&admin.live).record_history()).abort_on_drop());
     let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());

@@ -41,6 +41,8 @@ pub enum Dimension {
     Code,
     /// The kind of receipt: call, crash or overhead.
     Kind,
+    /// The minute in which the call ended. Only receipts have it.
+    Minute,
     /// The hour, UTC, in which the call ended.
     Hour,
     /// The day, UTC, in which the call ended.
@@ -97,6 +99,7 @@ impl Dimension {
         Self::Cache,
         Self::Environment,
         Self::Tag,
+        Self::Minute,
         Self::Hour,
         Self::Day,
         Self::Week,
@@ -107,7 +110,7 @@ impl Dimension {
     /// Whether the dimension is a period of time.
     #[must_use]
     pub const fn is_time(self) -> bool {
-        matches!(self, Self::Hour | Self::Day | Self::Week | Self::Month)
+        matches!(self, Self::Minute | Self::Hour | Self::Day | Self::Week | Self::Month)
     }
 
     /// All values of a dimension that has a fixed set of them.
@@ -140,6 +143,7 @@ impl Dimension {
             Self::Outcome => "outcome",
             Self::Code => "code",
             Self::Kind => "kind",
+            Self::Minute => "minute",
             Self::Hour => "hour",
             Self::Day => "day",
             Self::Week => "week",
@@ -338,7 +342,12 @@ impl Dimensions {
             Dimension::Environment => self.routing.attributes.environment.as_ref().map_or("", Name::as_str),
             Dimension::Tag | Dimension::NamedTag(_) => self.routing.attributes.tags.as_str(),
             Dimension::Label(_) => self.routing.attributes.labels.as_str(),
-            Dimension::Hour | Dimension::Day | Dimension::Week | Dimension::Month | Dimension::User => "",
+            Dimension::Minute
+            | Dimension::Hour
+            | Dimension::Day
+            | Dimension::Week
+            | Dimension::Month
+            | Dimension::User => "",
         }
     }
 }

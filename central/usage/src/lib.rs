@@ -50,6 +50,8 @@ use base::{Name, Revision, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::ledger::Receipt;
 
+/// Milliseconds per minute.
+pub const MINUTE_MS: u64 = 60_000;
 /// Milliseconds per hour.
 pub const HOUR_MS: u64 = 3_600_000;
 

@@ -21,6 +21,7 @@ pub const MAX_GROUPS: usize = 100_000;
 /// Maximum number of sums that one query scans, which takes a few seconds.
 pub(crate) const MAX_SUMS: usize = 5_000_000;
 const HOURS_PER_DAY: i64 = 24;
+const MINUTES_PER_HOUR: i64 = 60;
 
 /// Selects receipts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub struct UsageFilter {
     pub since: Option<WallMs>,
     /// Calls that ended before this time.
     pub until: Option<WallMs>,
+    /// Whether totals cover exactly this period, which needs receipts, instead of its whole hours.
+    pub is_exact: bool,
     /// Required values, none for time. An empty string matches an absent value.
     pub equal: Vec<(Dimension, String)>,
     /// Calls of this end user.
@@ -46,6 +49,24 @@ impl UsageFilter {
         (self.since, self.until)
     }
 
+    /// The period that totals cover.
+    #[must_use]
+    pub fn covered_period(&self) -> crate::TimeRange {
+        let unit = if self.is_exact { 1 } else { HOUR_MS };
+        let since = self.since.map(|since| since.as_millis() / unit * unit);
+        let until = self.until.map(|until| until.as_millis().div_ceil(unit).saturating_mul(unit));
+        (since.map(WallMs::from_millis), until.map(WallMs::from_millis))
+    }
+
+    /// Whether hourly totals lack what this filter or a grouping needs.
+    #[must_use]
+    pub fn needs_receipts(&self, by: &[Dimension]) -> bool {
+        self.is_exact
+            || self.user.is_some()
+            || by.contains(&Dimension::User)
+            || by.contains(&Dimension::Minute)
+    }
+
     pub(crate) fn matches(&self, dims: &Dimensions) -> bool {
         self.equal.iter().all(|(dimension, value)| dims.has(*dimension, value))
             && self.tenants.as_ref().is_none_or(|tenants| tenants.contains(&dims.tenant))
@@ -57,7 +78,7 @@ impl UsageFilter {
 pub struct UsageQuery {
     /// The dimensions to group by; empty for a single total.
     pub by: Vec<Dimension>,
-    /// Times are widened to whole hours: `since` is rounded down and `until` up.
+    /// The totals are those of [`UsageFilter::covered_period`].
     pub filter: UsageFilter,
     /// Continue after this group; `None` starts at the first.
     pub after: Option<Vec<String>>,
@@ -79,7 +100,7 @@ pub struct TotalsPage {
 /// The total of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupTotal {
-    /// The group's value for each requested dimension, empty if absent. An hour or day is its index since the Unix
+    /// The group's value for each requested dimension, empty if absent. A minute, hour or day is its index since the Unix
     /// epoch, padded to ten digits. A week or month is the index of its first day.
     pub values: Vec<String>,
     pub total: ReceiptTotal,
@@ -97,12 +118,11 @@ impl UsageReader {
         let end =
             query.filter.until.map_or(i64::MAX, |until| to_sql_int(until.as_millis().div_ceil(HOUR_MS)));
         let mut scan = TotalsScan::new(&transaction, &query.by, &dims);
-        let user = query.filter.user.map(user_number);
-        if user.is_none() && !query.by.contains(&Dimension::User) {
+        if !query.filter.needs_receipts(&query.by) {
             scan.read_hours(&(first..end))?;
             return Ok(page(scan.groups, query));
         }
-        scan.read_receipts(&(first..end), user)?;
+        scan.read_receipts(query.filter.covered_period(), query.filter.user.map(user_number))?;
         Ok(TotalsPage { kept_from: kept_from(&transaction)?, ..page(scan.groups, query) })
     }
 
@@ -144,9 +164,11 @@ pub fn page(groups: BTreeMap<Vec<String>, ReceiptTotal>, query: &UsageQuery) -> 
     TotalsPage { groups, more, kept_from: None }
 }
 
-fn value(by: Dimension, dims: &Dimensions, hour: i64, user: Option<i64>, tag: &str) -> String {
+fn value(by: Dimension, dims: &Dimensions, minute: i64, user: Option<i64>, tag: &str) -> String {
+    let hour = minute.div_euclid(MINUTES_PER_HOUR);
     let day = hour.div_euclid(HOURS_PER_DAY);
     match by {
+        Dimension::Minute => format!("{minute:010}"),
         Dimension::Hour => format!("{hour:010}"),
         Dimension::Day => format!("{day:010}"),
         // Day 0 was a Thursday.

@@ -131,7 +131,11 @@ fn span(after: u64, upto: u64) -> RevisionRange {
 
 /// A query over all hours and all dimensions that hourly totals have.
 fn everything() -> UsageQuery {
-    let by = Dimension::ALL.iter().copied().filter(|by| *by != Dimension::User).collect();
+    let by = Dimension::ALL
+        .iter()
+        .copied()
+        .filter(|by| !matches!(by, Dimension::User | Dimension::Minute))
+        .collect();
     UsageQuery { by, filter: UsageFilter::default(), after: None, limit: usize::MAX }
 }
 

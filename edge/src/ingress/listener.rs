@@ -76,7 +76,7 @@ impl ListenerContext {
         self.clients.address_source == AddressSource::ProxyProtocol && self.clients.trusts(peer)
     }
 
-    /// The context for a connection from `address`. Also counts the connection by country.
+    /// The context for a connection from `address`. Also counts the connection and its requests by country.
     pub(super) fn for_peer(self: &Arc<Self>, address: Option<IpAddr>) -> Arc<Self> {
         let address = address.map(|address| address.to_canonical());
         let country = self.country(address);
@@ -91,6 +91,13 @@ impl ListenerContext {
         let reads_headers = self.clients.address_source != AddressSource::ProxyProtocol;
         if let Some(proxy) = address.filter(|address| reads_headers && self.clients.trusts(*address)) {
             context.handler = self.handler_behind(proxy);
+        } else if let Some((_places, metrics)) = &self.geo {
+            let requests = metrics.requests(country.as_ref().map(|country| country.as_str()));
+            let handler = Arc::clone(&self.handler);
+            context.handler = Arc::new(move |request, via| {
+                requests.inc();
+                handler(request, via)
+            });
         }
         Arc::new(context)
     }
@@ -120,8 +127,11 @@ impl ListenerContext {
         Arc::new(move |request, via| {
             let address = forwarded::client_address(&listener.clients, proxy, request.headers());
             let mut info = ConnectionInfo::clone(via);
-            info.location =
-                listener.country(address).map_or(ClientLocation::Unknown, ClientLocation::Country);
+            let country = listener.country(address);
+            if let Some((_places, metrics)) = &listener.geo {
+                metrics.requests(country.as_ref().map(|country| country.as_str())).inc();
+            }
+            info.location = country.map_or(ClientLocation::Unknown, ClientLocation::Country);
             if let Some(peer) = &mut info.peer {
                 peer.address = address;
             }

@@ -28,19 +28,20 @@ impl ReplicatedState {
             UsageStoreCommand::Cancel if store.progress.phase == StorePhase::ClickHouse => {}
             UsageStoreCommand::Cancel => *store = UsageStoreState::default(),
             UsageStoreCommand::Staged(batch) => self.apply_staged(now, batch, effects),
-            UsageStoreCommand::Published(step) => self.apply_published(now, step),
+            UsageStoreCommand::Published(step) => self.apply_published(now, step, effects),
             UsageStoreCommand::Failing(why) => store.failure.clone_from(why),
             UsageStoreCommand::Pruned { upto } => store.progress.pruned = store.progress.pruned.max(*upto),
         }
         CommandReply::Done
     }
 
-    fn apply_published(&mut self, now: ApplyTime, step: &PublishedStep) {
+    fn apply_published(&mut self, now: ApplyTime, step: &PublishedStep, effects: &mut Vec<StateEffect>) {
         if self.usage_store.0.record_published(step) {
             for (count, sum) in &step.totals {
                 self.usage.add_sum(sum, *count, &self.catalog);
                 self.key_records.record_use(sum, &self.catalog, now.at);
             }
+            effects.push(StateEffect::ReceiptsSummed(step.totals.clone()));
         }
     }
 

@@ -117,8 +117,10 @@ fn spend_query(params: UsageParams, step: Option<&str>, now: WallMs) -> Result<S
     };
     let hours = period(params.filter.since, params.filter.until, now)?;
     let step = match (step, (hours.end - hours.start) / 24) {
-        (Some(step), _days) => (step.parse().ok().filter(|step: &Dimension| step.is_time()))
-            .ok_or_else(|| AdminError::bad_request("step: must be hour, day, week or month"))?,
+        (Some(step), _days) => {
+            (step.parse().ok().filter(|step: &Dimension| step.is_time() && *step != Dimension::Minute))
+                .ok_or_else(|| AdminError::bad_request("step: must be hour, day, week or month"))?
+        }
         (None, ..=3) => Dimension::Hour,
         (None, ..=120) => Dimension::Day,
         (None, _longer) => Dimension::Week,

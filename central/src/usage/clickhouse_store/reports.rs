@@ -30,7 +30,11 @@ impl Tables<'_> {
         let by = &query.by;
         let first = filter.since.map_or(0, |since| since.as_millis() / HOUR_MS);
         let end = filter.until.map_or(ALL_HOURS.end, |until| until.as_millis().div_ceil(HOUR_MS));
-        let source = self.source(by, filter, &[(first..end, Grain::Day)]);
+        let mut source = self.source(by, filter, &[(first..end, Grain::Day)]);
+        if filter.is_exact {
+            source.extend(filter.since.map(|since| format!(" AND at_ms >= {}", since.as_millis())));
+            source.extend(filter.until.map(|until| format!(" AND at_ms < {}", until.as_millis())));
+        }
         let values =
             by.iter().enumerate().map(|(at, by)| format!("{} AS v{at}", sql::group_value(*by, filter)));
         let columns = sql::list(values.chain(["count()".to_owned(), sql::sums("")]));
@@ -38,7 +42,7 @@ impl Tables<'_> {
         let grouping = if by.is_empty() { "" } else { "GROUP BY" };
         let select = format!("SELECT {columns} {source} {grouping} {keys} LIMIT {}", MAX_GROUPS + 1);
         let mut rows = self.select(select).await?;
-        let kept_from = if needs_receipts(by, filter) { self.kept_from(scope).await? } else { None };
+        let kept_from = if filter.needs_receipts(by) { self.kept_from(scope).await? } else { None };
         let paging = self.compute(move || {
             let mut groups = BTreeMap::new();
             while rows.has_more() {
@@ -95,7 +99,7 @@ impl Tables<'_> {
             totals.previous.add(&step.previous);
         }
         let kept_from =
-            if needs_receipts(&[query.by], &query.filter) { self.kept_from(scope).await? } else { None };
+            if query.filter.needs_receipts(&[query.by]) { self.kept_from(scope).await? } else { None };
         Ok(SpendPage {
             totals,
             steps: starts.into_iter().zip(steps).collect(),
@@ -198,7 +202,7 @@ impl Tables<'_> {
     /// The `FROM` and `WHERE` clauses for rows that cover some periods once. Each period has its coarsest grain.
     fn source(&self, by: &[Dimension], filter: &UsageFilter, periods: &[(Range<u64>, Grain)]) -> String {
         let within = |hours: &Range<u64>| format!("hour >= {} AND hour < {}", hours.start, hours.end);
-        let (table, rows) = if needs_receipts(by, filter) {
+        let (table, rows) = if filter.needs_receipts(by) {
             (Table::Receipts, sql::any(periods.iter().map(|(hours, _grain)| within(hours))))
         } else {
             let needed =
@@ -210,11 +214,6 @@ impl Tables<'_> {
         };
         format!("FROM {} FINAL WHERE {rows}{}", self.name(table), sql::and_filter(filter))
     }
-}
-
-/// Totals do not have the end user.
-fn needs_receipts(by: &[Dimension], filter: &UsageFilter) -> bool {
-    filter.user.is_some() || by.contains(&Dimension::User)
 }
 
 /// Splits a period into whole days, if the grain allows, and the hours around them.

@@ -41,6 +41,7 @@ pub(super) fn group_value(dimension: Dimension, filter: &UsageFilter) -> String 
 
 fn value(dimension: Dimension) -> String {
     match dimension {
+        Dimension::Minute => "intDiv(at_ms, 60000)".to_owned(),
         Dimension::Hour => "hour".to_owned(),
         Dimension::Day => "intDiv(hour, 24)".to_owned(),
         // Day 0 was a Thursday.

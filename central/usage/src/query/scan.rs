@@ -8,10 +8,10 @@ use std::ops::Range;
 
 use rusqlite::Connection;
 
-use super::{HOURS_PER_DAY, MAX_GROUPS, MAX_SUMS, value};
+use super::{HOURS_PER_DAY, MAX_GROUPS, MAX_SUMS, MINUTES_PER_HOUR, value};
 use crate::packs::{self, Part, Source, UsageRow};
 use crate::sums::{self, to_sql_int};
-use crate::{Dimension, Dimensions, HOUR_MS, ReceiptTotal, UsageStoreError};
+use crate::{Dimension, Dimensions, MINUTE_MS, ReceiptTotal, TimeRange, UsageStoreError};
 
 /// This many packed rows take about the time of one row of a table, and count as one toward the limit.
 const PACKED_PER_ROW: usize = 10;
@@ -52,19 +52,20 @@ impl<'a> TotalsScan<'a> {
         }
     }
 
-    /// Reads the receipts of some hours, optionally of one end user.
+    /// Reads the receipts of a period, optionally of one end user.
     pub(super) fn read_receipts(
         &mut self,
-        hours: &Range<i64>,
+        period: TimeRange,
         user: Option<i64>,
     ) -> Result<(), UsageStoreError> {
         let of_user = user.map_or("?3 IS NULL", |_user| "user = ?3");
         let mut select = self.connection.prepare(&format!(
-            "SELECT at / {HOUR_MS}, dims, user, {} FROM receipts JOIN dims ON dims.id = receipts.dims
+            "SELECT at / {MINUTE_MS}, dims, user, {} FROM receipts JOIN dims ON dims.id = receipts.dims
              WHERE {of_user} AND at >= ?1 AND at < ?2",
             sums::OF_RECEIPT
         ))?;
-        let [since, until] = [hours.start, hours.end].map(|hour| hour.saturating_mul(to_sql_int(HOUR_MS)));
+        let since = period.0.map_or(i64::MIN, |since| to_sql_int(since.as_millis()));
+        let until = period.1.map_or(i64::MAX, |until| to_sql_int(until.as_millis()));
         let mut rows = select.query((since, until, user))?;
         while let Some(row) = rows.next()? {
             self.count(1, "receipts")?;
@@ -126,7 +127,7 @@ impl<'a> TotalsScan<'a> {
     fn end_period(&mut self) -> Result<(), UsageStoreError> {
         while let Some(index) = self.used.pop() {
             if let Some((dims, Some(sum))) = self.sums.get_mut(index).map(|(dims, sum)| (*dims, sum.take())) {
-                self.add_to_groups(dims, self.hour, None, &sum)?;
+                self.add_to_groups(dims, self.hour.saturating_mul(MINUTES_PER_HOUR), None, &sum)?;
             }
         }
         Ok(())
@@ -136,13 +137,13 @@ impl<'a> TotalsScan<'a> {
     fn add_to_groups(
         &mut self,
         dims: &Dimensions,
-        hour: i64,
+        minute: i64,
         user: Option<i64>,
         total: &ReceiptTotal,
     ) -> Result<(), UsageStoreError> {
         let tags = if self.by.contains(&Dimension::Tag) { usize::MAX } else { 1 };
         for tag in dims.values(Dimension::Tag).take(tags) {
-            let values = self.by.iter().map(|by| value(*by, dims, hour, user, tag)).collect();
+            let values = self.by.iter().map(|by| value(*by, dims, minute, user, tag)).collect();
             self.groups.entry(values).or_default().add(total);
         }
         if self.groups.len() > MAX_GROUPS {

@@ -63,6 +63,27 @@ fn filters_and_times_choose_what_counts() {
 }
 
 #[test]
+fn an_exact_period_has_only_its_own_receipts_by_the_minute() {
+    let store = filled();
+    let receipt = batch(7).receipts[0].1.clone();
+    let at = receipt.at.as_millis();
+    let minutes = |since: u64, until: u64| {
+        let since = Some(WallMs::from_millis(since));
+        let until = Some(WallMs::from_millis(until));
+        let filter = UsageFilter { since, until, is_exact: true, ..UsageFilter::default() };
+        store
+            .view()
+            .totals(&UsageQuery { by: vec![Dimension::Minute], filter, after: None, limit: 9 })
+            .unwrap()
+            .groups
+    };
+    let values = vec![format!("{:010}", at / 60_000)];
+    assert_eq!(minutes(at, at + 1), [GroupTotal { values, total: ReceiptTotal::of(&receipt) }]);
+    assert!(minutes(at - 1, at).is_empty());
+    assert!(minutes(at + 1, at + 2).is_empty());
+}
+
+#[test]
 fn receipts_are_found_by_request_and_listed_newest_first_page_by_page() {
     let store = filled();
     let wanted = batch(7).receipts[0].clone();

@@ -26,8 +26,8 @@ impl UsageFilterArgs {
 #[derive(Debug, Args)]
 pub(crate) struct Usage {
     /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
-    /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, tool, cache, user, hour, day, week, month,
-    /// environment, `label:NAME`, tag, `tag:NAME`
+    /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, tool, cache, user, minute, hour, day, week,
+    /// month, environment, `label:NAME`, tag, `tag:NAME`
     #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
     /// Report spend in dollars by one dimension for today, yesterday, this-month, last-month or a month such as 2026-11

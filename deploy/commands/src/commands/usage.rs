@@ -31,6 +31,11 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
     }
     let report = fetch(admin, &query, options.chosen.limit).await?;
     check_filters(&report.unknown)?;
+    if format != OutputFormat::Json && report.since.or(report.until).is_some() {
+        let since = report.since.map_or_else(|| "the start".to_owned(), |since| utc(since.as_millis()));
+        let until = report.until.map_or_else(|| "now".to_owned(), |until| utc(until.as_millis()));
+        out::stderr_line(format!("requests that ended from {since} until {until}"));
+    }
     if report.missing_entries > 0 {
         out::stderr_line(missing_receipts_warning(report.missing_entries));
     }
@@ -42,7 +47,7 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
     if let Some(from) = report.kept_from {
         let from = utc(from.as_millis());
         out::stderr_line(format!(
-            "per-user totals are computed from receipts; receipts from before {from} are no longer retained"
+            "these totals are computed from receipts; receipts from before {from} are no longer retained"
         ));
     }
     match format {

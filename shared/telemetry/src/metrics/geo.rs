@@ -10,6 +10,8 @@ metrics! {
              use, 0 otherwise";
         connections: Counter[country] = "portolan_geo_connections",
             "Client connections opened, by country, at an edge with GeoIP databases";
+        requests: Counter[country] = "portolan_geo_requests",
+            "HTTP requests, by the client's country, also behind a trusted proxy";
         queries: Counter[outcome] = "portolan_dns_queries",
             "DNS queries, by outcome (answered, nodata, nxdomain, refused, formerr, notimp, badvers, \
              truncated, dropped)";
@@ -27,6 +29,12 @@ impl GeoMetrics {
     /// Counts a client connection. `country` is a two-letter code from a database.
     pub fn record_connection(&self, country: Option<&str>) {
         self.connections.with([country.unwrap_or("unknown")]).inc();
+    }
+
+    /// The counter of requests from `country`, which is a two-letter code from a database.
+    #[must_use]
+    pub fn requests(&self, country: Option<&str>) -> Counter {
+        self.requests.with([country.unwrap_or("unknown")])
     }
 
     /// The counter of queries with `outcome`, which is from a closed list.

@@ -143,6 +143,7 @@ fn record_calls(edge: &EdgeMetrics) {
 fn record_features(edge: &EdgeMetrics) {
     let (name, model) = names();
     edge.geo.record_connection(None);
+    edge.geo.requests(None).inc();
     edge.geo.queries("answered").inc();
     edge.geo.set_edge_state("e", true, 500);
     edge.store.set_size("ids", 2, 3);

@@ -30,6 +30,7 @@ async fn answers_follow_the_edges() {
     }
     answers(port, "api.mesh.test", &[US, EU]).await;
     shows(&mesh, "portolan_geo_connections_total{country=\"unknown\"}").await;
+    shows(&mesh, "portolan_geo_requests_total{country=\"unknown\"}").await;
     mesh.operate(&["shift", "us"]).unwrap();
     answers(port, "api.mesh.test", &[EU, AP]).await;
     mesh.operate(&["return", "us"]).unwrap();

@@ -7,7 +7,7 @@ use geo::testing::{country, database};
 use runtime::Host;
 use serde_json::{Value, json};
 use test_kit::TestResponse;
-use tests::client::post;
+use tests::client::{get, post};
 use tests::configure::TenantConfig;
 use tests::mesh::{self, Mesh};
 use tests::recording::RecordingServer;
@@ -32,6 +32,8 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     let far = served(&mesh, "ap", &key, "near").await;
     let refused = send(&mesh, "eu", &key, "nonsense").await.1;
     let refused_far = send(&mesh, "ap", &key, "nonsense").await.1;
+    let metrics = mesh.client().send(&mesh.plain("ap"), get("/metrics", "")).await.unwrap();
+    assert!(metrics.text().contains("portolan_geo_requests_total{country=\"JP\"}"));
     let ids = |mesh: &Mesh, terms: &[&str]| -> Vec<String> {
         let found = report(mesh, &[&["requests", "search", "tenant:acme"], terms].concat());
         found["requests"]

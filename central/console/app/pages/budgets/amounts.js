@@ -23,6 +23,8 @@ const NEARLY_SPENT = 0.9;
 const [RECENT_MS, READING_MS, SETTLED_MS] = [300_000, 4000, 30_000];
 /** A recent rate is projected for at most this many times the period that it was seen, so that one burst forecasts no month. */
 const MAX_PROJECTION = 60;
+/** The same bound for the rate of the last minute, which central reports for keys that spend fast. */
+const MAX_MINUTES_AHEAD = 24 * 60;
 const NANO = 1_000_000_000n;
 
 /** @param {string} unit */
@@ -92,7 +94,8 @@ export function outlook(account, now, perMs) {
   if (spent === 0) return { tone: "idle", text: "Unused" };
   const rate = perMs ?? (since > 0 && now > since ? spent / (now - since) : 0);
   const [onAverage, lately] = [rate, recent.rate].map((one) => (one > 0 ? (limit - spent) / one : Infinity));
-  const end = now + Math.min(onAverage, lately <= recent.span * MAX_PROJECTION ? lately : Infinity);
+  const minutesLeft = (limit - spent) / Number(account.spend_per_min ?? 0);
+  const end = now + Math.min(onAverage, minutesLeft <= MAX_MINUTES_AHEAD ? minutesLeft * 60_000 : Infinity, lately <= recent.span * MAX_PROJECTION ? lately : Infinity);
   const isLow = spent >= limit * NEARLY_SPENT;
   if (end < Number(account.until ?? Infinity)) {
     return { tone: isLow || account.until ? "warn" : "ok", text: `Runs out ${end - now < 60_000 ? "within a minute" : fmt.ago(end, now)}` };

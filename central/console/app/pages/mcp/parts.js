@@ -41,5 +41,5 @@ export function useCalls(by, server) {
     { title: "Calls", align: "right", cell: ({ name }) => fmt.count(totalOf(name)?.calls) },
     { title: "Spend", align: "right", wide: true, cell: ({ name }) => money(totalOf(name)?.cost) },
   ];
-  return { columns, notices: html`<${LoadError} source=${source} />${report && html`<${SpendGaps} report=${report} />`}` };
+  return { columns, notices: html`<${LoadError} source=${source} />${report && html`<${SpendGaps} report=${report} /><p class="muted">Calls and spend since ${fmt.day(report.since)}, ${fmt.minute(report.since)}</p>`}` };
 }

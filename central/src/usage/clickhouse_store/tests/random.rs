@@ -85,13 +85,14 @@ pub(super) fn filter(rng: &mut Rng) -> UsageFilter {
 
 pub(super) fn totals(rng: &mut Rng) -> UsageQuery {
     let by = (0..rng.u8(..4)).map(|_| match rng.u8(..9) {
-        0 => Dimension::User,
+        0 => pick(rng, &[Dimension::User, Dimension::Minute]),
         1..4 => pick(rng, &PERIODS),
         _ => dimension(rng),
     });
     let by = by.collect();
     let after = (rng.u8(..5) == 0).then(|| vec!["b".to_owned()]);
-    UsageQuery { by, filter: filter(rng), after, limit: pick(rng, &[3, 10_000]) }
+    let filter = UsageFilter { is_exact: rng.u8(..4) == 0, ..filter(rng) };
+    UsageQuery { by, filter, after, limit: pick(rng, &[3, 10_000]) }
 }
 
 pub(super) fn spend(rng: &mut Rng) -> SpendQuery {
