@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Feature, Mono, Only};
+use base::{Epoch, Feature, Mono};
+use central_core::ReplicatedState;
 use central_core::access::Reach;
-use central_core::events::{EventCommand, FIRST_UNQUEUED_NUMBER, Observation, QueuedEvent, WebhookState};
-use central_core::{Command, ReplicatedState};
+use central_core::events::{FIRST_UNQUEUED_NUMBER, QueuedEvent, WebhookState};
 use runtime::{JoinError, StopToken};
 use telemetry::metrics::EventMetrics;
 
@@ -174,14 +174,7 @@ impl ProblemList {
         if let Some(ended) = state.announced.as_ref().filter(|item| item.until.is_some()) {
             let changes = vec![records::change(ended)];
             drop(state);
-            let command = EventCommand::Observe(Observation {
-                base: events.version,
-                endpoints: events.endpoints.into_keys().collect(),
-                changes,
-            });
-            if let Err(error) = consensus.propose(Command::Events(Only(Box::new(command)))).await {
-                tracing::debug!(%error, "failed to commit the end of a problem");
-            }
+            self.webhooks.queue(&events, changes).await;
         } else if consensus.is_leader() {
             let listed = self.listed();
             let changes = records::changes(
