@@ -1,39 +1,29 @@
 //! The inputs of a snapshot that take a request or a scan.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Feature, Mono, Name, NanoUsd, WallMs};
-use central_core::ReplicatedState;
-use central_core::ledger::LedgerRow;
 use futures_util::future::join_all;
 use runtime::Lock;
 use usage_store::{Dimension, UsageFilter, UsageQuery};
-use wire::catalog::{BudgetScope, Catalog, Window};
 use wire::control::{EdgeHealth, MissingTokenizer, NodeAddr};
 use wire::dns::DnsReport;
 use wire::edge_query::EdgeQuery;
 use wire::exchange::EDGE_QUERY;
 
 use super::{LiveFilter, LiveView};
+use crate::api;
 use crate::status::{MemberViews, OwnFindings};
 use crate::usage::Freshness;
 use crate::usage::members::StoreReport;
-use crate::{api, ledger_scan};
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
 const DNS_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while no edge is a name server.
 const NO_DNS_INTERVAL: Duration = Duration::from_secs(20);
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);
-
-const BUDGETS_TTL: Duration = Duration::from_secs(5);
-/// A budget is low once this share of it is spent.
-const LOW_PERCENT: u64 = 90;
-/// Maximum number of low budgets that are named.
-const MAX_LOW_BUDGETS: usize = 10;
 const DAY_MS: u64 = 86_400_000;
 
 /// The latest results, and a lock per check so that only one task repeats it.
@@ -41,7 +31,6 @@ const DAY_MS: u64 = 86_400_000;
 pub(crate) struct CheckCache {
     results: Lock<CheckResults>,
     members_turn: tokio::sync::Mutex<()>,
-    budgets_turn: tokio::sync::Mutex<()>,
 }
 
 /// The results of the checks that have run. Cheap to clone.
@@ -50,7 +39,6 @@ pub(crate) struct CheckResults {
     /// The replies of the edges about GeoDNS.
     pub(crate) dns: Arc<BTreeMap<Name, DnsReport>>,
     pub(crate) members: Option<Arc<MemberCheck>>,
-    pub(crate) budgets: Option<Arc<BudgetCheck>>,
 }
 
 /// The central nodes' responses to a status request.
@@ -69,16 +57,6 @@ pub(crate) struct MemberCheck {
     pub(crate) suspended_keys: Vec<api::KeyRow>,
 }
 
-/// The budgets that are nearly or wholly spent.
-#[derive(Debug)]
-pub(crate) struct BudgetCheck {
-    pub(crate) at: Mono,
-    /// Names and the percentage spent, highest first.
-    pub(crate) low: Vec<(Name, u64)>,
-    /// The number of further low budgets.
-    pub(crate) omitted: usize,
-}
-
 /// The cost of the requests since midnight UTC.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SpendSample {
@@ -94,26 +72,15 @@ impl CheckCache {
 }
 
 impl LiveView {
-    /// Repeats the checks whose results have expired. Takes a second if a central node does not answer.
-    pub(crate) async fn refresh_checks(&self) {
-        futures_util::future::join(Box::pin(self.check_members()), self.check_budgets()).await;
-    }
-
     /// Repeats all checks, each at its own pace, until the task is aborted.
     pub(crate) async fn run_checks(self: Arc<Self>) {
         let members = async {
-            while !self.stop.is_requested() {
-                Box::pin(self.check_members()).await;
-                self.host.sleep(MEMBERS_TTL).await;
-            }
-        };
-        let others = async {
             while !self.stop.is_requested() {
                 Box::pin(self.refresh_checks()).await;
                 self.host.sleep(MEMBERS_TTL).await;
             }
         };
-        futures_util::future::join3(members, others, Box::pin(self.follow_dns())).await;
+        futures_util::future::join(members, Box::pin(self.follow_dns())).await;
     }
 
     async fn follow_dns(&self) {
@@ -122,11 +89,12 @@ impl LiveView {
         while !self.stop.is_requested() {
             self.host.sleep(interval).await;
             let mesh = self.snapshot();
-            let is_asked = |node: &&NodeAddr| {
+            let mut edges: Vec<&NodeAddr> = mesh.nodes.values().collect();
+            edges.retain(|node| {
                 Feature::ProblemEvents.exists_at(mesh.level) && mesh.current(&node.name).is_some()
-            };
+            });
             let mut requests = Vec::new();
-            for node in mesh.nodes.values().filter(is_asked) {
+            for node in edges {
                 requests.push(async move {
                     let reply =
                         self.status.links.request(node, &EDGE_QUERY, query, DNS_TIMEOUT).await.ok()?;
@@ -140,7 +108,8 @@ impl LiveView {
         }
     }
 
-    async fn check_members(&self) {
+    /// Asks the members, unless the last result is recent. Takes a second if one does not answer.
+    pub(crate) async fn refresh_checks(&self) {
         let _turn = self.checks.members_turn.lock().await;
         if self.checks.latest().members.is_some_and(|check| self.host.now() < check.at + MEMBERS_TTL) {
             return;
@@ -176,19 +145,6 @@ impl LiveView {
         self.checks.results.lock().members = Some(Arc::new(check));
     }
 
-    async fn check_budgets(&self) {
-        let _turn = self.checks.budgets_turn.lock().await;
-        if self.checks.latest().budgets.is_some_and(|check| self.host.now() < check.at + BUDGETS_TTL) {
-            return;
-        }
-        let rows = ledger_scan::rows(&self.status.consensus).await;
-        let catalog = self.status.consensus.read(ReplicatedState::shared_catalog);
-        let at = self.host.now();
-        if let Ok(check) = self.host.compute(move || BudgetCheck::of(&catalog, &rows, at)).await {
-            self.checks.results.lock().budgets = Some(Arc::new(check));
-        }
-    }
-
     /// Needs no majority. `None` if the store fails.
     pub(crate) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
         let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
@@ -204,27 +160,4 @@ impl LiveView {
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
         Some(SpendSample { at, cost, is_partial: usage.missing_entries() > 0 })
     }
-}
-
-impl BudgetCheck {
-    fn of(catalog: &Catalog, rows: &[LedgerRow], at: Mono) -> Self {
-        let mut low: Vec<_> = rows.iter().filter_map(|row| low_budget(catalog, row)).collect();
-        low.sort_by_key(|(_name, percent)| Reverse(*percent));
-        let omitted = low.len().saturating_sub(MAX_LOW_BUDGETS);
-        low.truncate(MAX_LOW_BUDGETS);
-        Self { at, low, omitted }
-    }
-}
-
-/// Budgets per user and budgets that act as rate limits are exhausted routinely, so they are left out.
-fn low_budget(catalog: &Catalog, row: &LedgerRow) -> Option<(Name, u64)> {
-    let percent = (u128::from(row.spent.0) * 100).checked_div(row.limit.0.into())?;
-    let percent = u64::try_from(percent).unwrap_or(u64::MAX);
-    if !row.open || percent < LOW_PERCENT {
-        return None;
-    }
-    let budget = catalog.budgets.get(&row.name).filter(|budget| budget.id == row.budget)?;
-    let is_routine = matches!(budget.scope, BudgetScope::EachUser(..))
-        || matches!(budget.window, Window::Minute | Window::Rolling { .. });
-    (!is_routine).then(|| (row.name.clone(), percent))
 }

@@ -103,7 +103,7 @@ fn majority(mesh: &MeshSnapshot) -> Option<Finding> {
         AttentionKind::NoMajority,
         &mesh.node,
         format!("{} has no contact with a majority of central.", mesh.node),
-        "Changes are refused. Edges keep serving, under strict budgets only until their credit runs out.",
+        "It refuses changes. Edges keep serving, but without a majority strict budgets run out of credit.",
         fix,
     );
     let finding = finding.evidence(joined(members.chain(edges), "\n")).command("nodes members list");

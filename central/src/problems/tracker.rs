@@ -17,7 +17,7 @@ const MAX_CLOSE_AFTER: Duration = Duration::from_secs(320);
 const RELAPSE_PERIOD: Duration = Duration::from_secs(600);
 /// A longer time between two updates is a pause of this node.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The time that a node has to find a known problem by itself, after a start, a pause or its election.
+/// The time that a node has to find a known problem by itself, after a start, a pause or an election.
 const WARM_UP: Duration = Duration::from_secs(40);
 
 /// This node's part in central.
@@ -74,7 +74,7 @@ impl ProblemTracker {
             self.warming_since = now;
             self.tracked.retain(|_id, one| one.is_open);
             self.tracked.values_mut().for_each(|one| one.seen = None);
-        } else if role == MemberRole::Leader && last.is_some_and(|(_then, before)| before != role) {
+        } else if last.is_some_and(|(_then, before)| before != role) {
             self.warming_since = now;
         }
         self.closed.retain(|_id, one| one.ended.is_some_and(|ended| at.since(ended) < RELAPSE_PERIOD));

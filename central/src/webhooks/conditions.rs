@@ -193,6 +193,15 @@ impl<'a> Comparison<'a> {
     }
 }
 
+pub(super) fn removed_region(region: &RegionName) -> ConditionChange {
+    let text = format!("Region {region} is lost: `portolan recover` has removed its edges.");
+    ConditionChange {
+        condition: Condition::RegionLost(region.clone()),
+        occurrence: Some(Occurrence::default()),
+        event: Some(event(REGION_LOST, text, &json!({"region": region, "cause": "removed"}))),
+    }
+}
+
 /// The recorded conditions before those of end users and problems, which sort last and may be many.
 fn without_users(recorded: &SharedMap<Condition, Occurrence>) -> impl Iterator<Item = &Condition> {
     recorded

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use central_core::events::FIRST_UNQUEUED_NUMBER;
 use serde_json::Value;
 
 use super::{Violation, summary, violation};
@@ -16,6 +17,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut findings = Vec::new();
     let mut ids = BTreeSet::new();
     let mut events = Vec::new();
+    let mut due = 0;
     let mut repeats = 0_usize;
     for event in received {
         if !event.is_signed {
@@ -24,11 +26,11 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         if ids.contains(&event.id) {
             repeats += 1;
         } else if event.is_accepted {
-            if event.number() != Some(events.len() as u64) {
-                findings.push((
-                    Some(event.at),
-                    format!("{} came when number {} was due", event.id, events.len()),
-                ));
+            if event.number().is_none_or(|number| number < FIRST_UNQUEUED_NUMBER) {
+                if event.number() != Some(due) {
+                    findings.push((Some(event.at), format!("{} came when number {due} was due", event.id)));
+                }
+                due += 1;
             }
             ids.insert(&event.id);
             events.push(event);
@@ -52,14 +54,16 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-/// Events with new ids that say what the last event about the same budget or region said.
+/// Events with new ids that say what the last event about the same budget, region or problem said.
 fn repeated_occurrences(events: &[&ReceivedEvent]) -> Vec<Violation> {
     let mut last = BTreeMap::new();
     let repeated = events.iter().filter_map(|event| {
         let field = |pointer: &&str| event.body.pointer(pointer).map(Value::to_string);
-        let subject = ["/data/budget", "/data/region"].iter().find_map(field)?;
-        let state: Vec<_> =
-            ["/type", "/data/percent", "/data/limit", "/data/window_start"].iter().map(field).collect();
+        let subject = ["/data/budget", "/data/region", "/data/id"].iter().find_map(field)?;
+        let state: Vec<_> = ["/type", "/data/percent", "/data/limit", "/data/window_start", "/data/since"]
+            .iter()
+            .map(field)
+            .collect();
         let is_repeat = last.insert(subject.clone(), state.clone()) == Some(state);
         is_repeat.then(|| (Some(event.at), format!("{} repeats the last event about {subject}", event.id)))
     });
