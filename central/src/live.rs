@@ -175,6 +175,12 @@ impl LiveView {
             now,
             at,
             mesh: identity.mesh,
+            setup: snapshot::MeshSetup {
+                has_limits_per_edge: !consensus.read(|state| state.identities().shares_limits.0),
+                store_phase: consensus.read(|state| state.usage_store().progress.phase),
+                has_clickhouse_store: self.usage.clickhouse().is_some(),
+                webhooks: Vec::new(),
+            },
             node: identity.node,
             has_majority: self.status.sessions.has_quorum(),
             leader: raft.leader,

@@ -23,6 +23,7 @@ mod tracker;
 use crate::live::MeshSnapshot;
 use finding::{Component, Finding, shell_word};
 pub(crate) use list::ProblemList;
+pub(crate) use notices::count_unscoped;
 
 /// Everything that is wrong at one instant, symptoms included.
 fn find(mesh: &MeshSnapshot) -> Vec<Finding> {

@@ -231,7 +231,14 @@ impl StatusCollector {
     pub(crate) async fn members(&self) -> api::MembersResponse {
         let raft_status = self.consensus.status();
         let (members, _views) = self.gather(&raft_status).await;
-        api::MembersResponse { leader: raft_status.leader, members }
+        api::MembersResponse { leader: self.leader(&raft_status, &members), members }
+    }
+
+    /// The leader. Without a majority, Raft still names the last one, which may be dead.
+    fn leader(&self, raft_status: &RaftStatus, members: &[api::MemberRow]) -> Option<base::NodeId> {
+        let voters = members.iter().filter(|member| member.voter);
+        let do_most_answer = voters.clone().filter(|member| member.reachable).count() * 2 > voters.count();
+        raft_status.leader.filter(|_leader| do_most_answer || self.sessions.has_quorum())
     }
 
     /// Asks every member.
@@ -265,7 +272,8 @@ impl StatusCollector {
     pub(crate) async fn status(&self, reports: &crate::regions::EdgeReports) -> api::StatusResponse {
         let raft_status = self.consensus.status();
         let (members, views) = self.gather(&raft_status).await;
-        let leader = raft_status.members.iter().find(|member| Some(member.id) == raft_status.leader);
+        let leader = self.leader(&raft_status, &members);
+        let leader = raft_status.members.iter().find(|member| Some(member.id) == leader);
         let mut attached = BTreeMap::new();
         let mut keys = Vec::new();
         for (central, view) in views {

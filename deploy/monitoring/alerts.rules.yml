@@ -332,6 +332,12 @@ groups:
         annotations:
           summary: 'Central has no leader'
           runbook: docs/operate/monitoring.md#portolancentralnoleader
+      # Central has already waited for the problem to last.
+      - alert: PortolanProblem
+        expr: max by (kind, severity) (portolan_problems{severity!="notice"}) > 0
+        annotations:
+          summary: 'A problem of the kind {{ $labels.kind }} is open; `portolan status` has its cause'
+          runbook: docs/operate/monitoring.md#portolanproblem
       - alert: PortolanMemberLagging
         expr: portolan_raft_applied_index < scalar(max(portolan_raft_committed_index offset 2m))
         for: 3m

@@ -587,6 +587,20 @@ tests:
           - {labels: '{alertname="PortolanUsageStoreFailing", instance="c1"}', value: 1}
           - {labels: '{alertname="PortolanReceiptsLost"}', value: 1}
 
+  - name: two members list one problem and a notice, and another problem has closed
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_problems{instance="c1", kind="spend_surge", severity="critical"}', values: 0x2 1x3}
+      - {series: 'portolan_problems{instance="c2", kind="spend_surge", severity="critical"}', values: 0x2 1x3}
+      - {series: 'portolan_problems{instance="c1", kind="configuration", severity="notice"}', values: 1x6}
+      - {series: 'portolan_problems{instance="c1", kind="clock", severity="warning"}', values: 1 0x5}
+    promql_expr_test:
+      - eval_time: 3m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PortolanProblem", alertstate="firing", kind="spend_surge", severity="critical"}', value: 1}
+
   - name: a disk hangs, and another is slow once
     interval: 1m
     input_series:

@@ -169,7 +169,7 @@ def outage(mesh: Mesh, seconds: int) -> None:
     end = time.monotonic() + seconds
     mesh.serve(30)
     report, doctor = mesh.cluster.run("usage", "--since", "1d"), mesh.cluster.run("doctor")
-    is_told = "ClickHouse" in report.stderr and "wait for ClickHouse" in doctor.stdout
+    is_told = "ClickHouse" in report.stderr and "cannot be written to ClickHouse" in doctor.stdout
     mesh.verdicts.check("reports and doctor name the outage", is_told, report.stderr.strip()[:200])
     leader = mesh.leader()
     mesh.cluster.stop(leader)

@@ -80,6 +80,11 @@ class Trial:
         self.cluster.start(leader)
         self.phase(f"{name}, all members back")
 
+    def count_full_members(self) -> int:
+        """The members whose usage store `doctor` reports."""
+        findings = json.loads(self.cluster.run("doctor", "--json").stdout)["findings"]
+        return sum("takes no receipts" in finding["message"] for finding in findings)
+
     def run_faults(self) -> None:
         """The phases in their order."""
         fillers = [members.data_dir(node) / "filler" for node in self.cluster.with_role("central")]
@@ -89,9 +94,7 @@ class Trial:
                 for block in itertools.repeat(bytes(1 << 20), DISK_MIB + 1):
                     file.write(block)
         self.phase("full disks")
-        findings = json.loads(self.cluster.run("doctor", "--json").stdout)["findings"]
-        named = [finding["message"] for finding in findings if "takes no receipts" in finding["message"]]
-        self.verdicts.check("doctor names each full member", len(named) == len(fillers), named[:1])
+        wait_for("doctor to name each full member", lambda: self.count_full_members() == len(fillers), poll_s=1)
         served = len(self.server.all_work())
         self.kill_leader("full disks")
         served = len(self.server.all_work()) - served

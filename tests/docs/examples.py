@@ -36,7 +36,7 @@ from terminal import Terminal, eventually
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 QUICK_START = DOCS / "start/quick-start.md"
-RUN_PAGES = ("start/**/*.md", "guides/**/*.md", "operate/git.md")
+RUN_PAGES = ("start/**/*.md", "guides/**/*.md", "operate/git.md", "operate/incidents.md")
 # These commands change nothing, and what they read arrives shortly after a request or a change.
 REPORT = re.compile(
     r"portolan (usage|budgets( list)?$|explain|requests (list|content show)|mcp tools|routes rollout status)"

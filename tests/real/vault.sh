@@ -109,8 +109,8 @@ echo "PASS the token of a single login is renewed beyond its lease"
 start "${approle/secret-id/single-use}"
 await failing 1
 await sends "canary-$version"
-portolan doctor --mesh data >doctor.log 2>&1 || true
-grep -q 'cannot log in to Vault' doctor.log
+is_reported() { { portolan doctor --mesh data 2>&1 || true; } | grep 'cannot log in to Vault' >doctor.log; }
+await is_reported
 echo "PASS the last version outlasts a restart while Vault refuses the login"
 
 start "$approle" ''

@@ -5,7 +5,6 @@ use axum::{Extension, Json};
 use base::Only;
 use central_core::Command;
 use central_core::access::Permission::{Administer, ReadMesh};
-use wire::catalog::{Catalog, ProviderKey, Replica};
 
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
@@ -13,6 +12,7 @@ use super::members::audit;
 use super::propose::ChangeStep;
 use super::{ActorExtension, ApiResult, SharedState};
 use crate::api::{self, LimitDefault};
+use crate::problems::count_unscoped;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes
@@ -47,17 +47,4 @@ async fn change(
         .await;
     audit(&by, "set the default of limits", counted, &done);
     done.map(Json)
-}
-
-fn count_unscoped(catalog: &Catalog) -> u64 {
-    let all = catalog
-        .tenants
-        .values()
-        .map(|tenant| tenant.limits)
-        .chain(catalog.apps.values().map(|app| app.limits))
-        .chain(catalog.keys.values().map(|key| key.limits))
-        .chain(catalog.models.values().map(|model| model.limits))
-        .chain(catalog.models.values().flat_map(|model| &model.replicas).map(Replica::limits))
-        .chain(catalog.providers.values().flat_map(|provider| &provider.keys).map(ProviderKey::limits));
-    all.filter(|limits| limits.scope.is_none() && !limits.is_unlimited()).count() as u64
 }

@@ -37,6 +37,7 @@ pub(crate) struct MeshSnapshot {
     pub(crate) now: Mono,
     pub(crate) at: WallMs,
     pub(crate) mesh: Name,
+    pub(crate) setup: MeshSetup,
     pub(crate) node: Name,
     pub(crate) has_majority: bool,
     pub(crate) leader: Option<NodeId>,
@@ -54,6 +55,18 @@ pub(crate) struct MeshSnapshot {
     pub(crate) failing_models: Vec<(ModelName, f64)>,
     pub(crate) config_problems: crate::config_health::ConfigProblems,
     pub(crate) checks: CheckResults,
+}
+
+/// The settings outside the catalog that can call for a notice.
+#[derive(Debug, Default)]
+pub(crate) struct MeshSetup {
+    /// Whether each edge counts the limits without a scope by itself.
+    pub(crate) has_limits_per_edge: bool,
+    pub(crate) store_phase: central_core::usage_store::StorePhase,
+    /// Whether this node's settings name ClickHouse as the store.
+    pub(crate) has_clickhouse_store: bool,
+    /// Filled only for the list of problems.
+    pub(crate) webhooks: Vec<crate::api::WebhookRow>,
 }
 
 /// An edge that has registered and not shut down.

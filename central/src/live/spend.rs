@@ -39,6 +39,8 @@ type UsualRates = BTreeMap<Spender, (Mono, Option<u64>)>;
 pub(crate) struct SpendCheck {
     /// The budgets that are nearly or wholly spent.
     pub(crate) low_budgets: Vec<BudgetBalance>,
+    /// The budgets of which lost edges hold more than a twentieth.
+    pub(crate) reserved_budgets: Vec<Name>,
     /// The keys that spend at least [`MIN_SURGE_RATE`], fastest first.
     pub(crate) fast_keys: Vec<KeyRate>,
     /// The providers' models whose last request had no price.
@@ -51,6 +53,8 @@ pub(crate) struct BudgetBalance {
     pub(crate) name: Name,
     pub(crate) limit: u64,
     pub(crate) spent: u64,
+    /// The credit of lost edges.
+    pub(crate) reserved: u64,
     pub(crate) is_strict: bool,
     /// `None` for a budget that never resets.
     pub(crate) window: Option<std::ops::Range<WallMs>>,
@@ -78,8 +82,14 @@ impl SpendCheck {
         let catalog = consensus.read(|state| state.indexed_catalog().clone());
         let now = consensus.wall();
         let balance = |budget: &Budget| BudgetBalance::read(consensus, budget, now);
-        let all = catalog.budgets.values().filter_map(balance);
-        self.low_budgets = all.filter(|budget| budget.percent() >= LOW_PERCENT).collect();
+        for budget in catalog.budgets.values().filter_map(balance) {
+            if budget.reserved > budget.limit / 20 {
+                self.reserved_budgets.push(budget.name.clone());
+            }
+            if budget.percent() >= LOW_PERCENT {
+                self.low_budgets.push(budget);
+            }
+        }
         self.low_budgets.sort_by_key(|budget| Reverse(budget.percent()));
         self.low_budgets.truncate(MAX_LISTED);
         for KeyRate { spender, budgets, .. } in &mut self.fast_keys {
@@ -102,7 +112,7 @@ impl BudgetBalance {
         if budget.is_per_user() || matches!(budget.window, Window::Minute | Window::Rolling { .. }) {
             return None;
         }
-        let LedgerRow { name, limit, spent, window, .. } =
+        let LedgerRow { name, limit, spent, orphaned, window, .. } =
             consensus.read(|state| state.ledger().current_row(budget.id))?;
         let window = budget.window_end(window).map(|end| WallMs::from_millis(window.0)..end);
         let is_open = window.as_ref().is_none_or(|window| now < window.end);
@@ -110,6 +120,7 @@ impl BudgetBalance {
             name,
             limit: limit.0,
             spent: spent.0,
+            reserved: orphaned.0,
             is_strict: budget.mode == BudgetMode::Strict,
             window,
         })
@@ -134,7 +145,7 @@ impl LiveView {
             let fast_keys = rates.into_iter().filter_map(|(spender, rate)| {
                 Some(KeyRate { usual: known.get(&spender)?.1, spender, rate, budgets: Vec::new() })
             });
-            let check = SpendCheck { low_budgets: Vec::new(), fast_keys: fast_keys.collect(), unpriced };
+            let check = SpendCheck { fast_keys: fast_keys.collect(), unpriced, ..SpendCheck::default() };
             if let Ok(check) = self.host.compute(move || check.with_budgets(&consensus)).await {
                 *self.spend.lock() = Arc::new(check);
             }

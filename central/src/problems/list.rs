@@ -115,7 +115,8 @@ impl ProblemList {
     }
 
     async fn update(&self, state: &mut ListState) {
-        let mesh = self.live.snapshot();
+        let mut mesh = self.live.snapshot();
+        mesh.setup.webhooks = self.webhooks.status().webhooks;
         let Ok((findings, mesh)) = self.mesh.host.compute(move || (super::find(&mesh), mesh)).await else {
             return;
         };

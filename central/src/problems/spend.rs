@@ -166,6 +166,7 @@ models: [{name: 'p/*'}, {name: p/priced, price: {input: 1, output: 1}}]
             name: "monthly".parse().unwrap(),
             limit: limit * USD,
             spent: spent * USD,
+            reserved: 0,
             is_strict: true,
             window,
         }
@@ -232,7 +233,7 @@ models: [{name: 'p/*'}, {name: p/priced, price: {input: 1, output: 1}}]
     fn low_budgets_and_models_that_still_lack_a_price_are_named() {
         let unpriced = ["p/new", "p/priced", "deleted"].map(|name| name.parse::<ModelName>().unwrap()).into();
         let low_budgets = vec![monthly(100, 93), monthly(100, 120)];
-        let found = items(&SpendCheck { low_budgets, unpriced, fast_keys: Vec::new() }, 0);
+        let found = items(&SpendCheck { low_budgets, unpriced, ..SpendCheck::default() }, 0);
         let messages: Vec<_> = found.iter().map(|item| item.message.as_str()).collect();
         assert_eq!(
             messages,

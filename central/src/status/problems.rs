@@ -30,6 +30,8 @@ pub(crate) struct OwnFindings {
     pub(crate) problems: Vec<MemberProblem>,
     /// The nodes that it does not hear; `None` if it cannot tell.
     pub(crate) silent: Option<BTreeSet<Name>>,
+    /// The milliseconds by which its clock is ahead of the mesh's time.
+    pub(crate) skew_ms: i64,
     pub(crate) configuration: ConfigProblems,
     pub(crate) certificates: CertificateExpiries,
     /// Why its export of receipts to ClickHouse fails.
@@ -89,6 +91,7 @@ impl StatusCollector {
             is_unconfirmed: !self.sessions.has_quorum(),
             problems,
             silent: self.silent_nodes.lock().clone(),
+            skew_ms: self.consensus.clock_status().skews_ms.first().map_or(0, |(_own, ms)| *ms),
             configuration: self.config_health.problems(),
             certificates,
             export_failure: self.export.borrow().failing.clone(),

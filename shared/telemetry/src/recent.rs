@@ -9,6 +9,7 @@ mod record;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -224,8 +225,12 @@ impl RecentRequests {
                 page.push(entry);
             }
         }
-        page.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.position()));
-        reply.rows = page.into_iter().take(query.limit).map(|entry| entry.row.clone()).collect();
+        if page.len() > query.limit {
+            page.select_nth_unstable_by_key(query.limit, |entry| Reverse(entry.position()));
+            page.truncate(query.limit);
+        }
+        page.sort_unstable_by_key(|entry| Reverse(entry.position()));
+        reply.rows = page.into_iter().map(|entry| entry.row.clone()).collect();
         reply
     }
 

@@ -280,7 +280,14 @@ class WalkThrough:
         self.verdicts.check("the printed records name the live machines", glue == self.live_addresses(), glue)
         self.wait_for_clients()
         self.check_new_credit(machine)
+        eventually("every node is back", lambda: is_whole(machine.query("status")))
         eventually("`doctor` finds no problem", lambda: machine.run("portolan doctor"))
+
+
+def is_whole(status: Json) -> bool:
+    """Whether every node is connected. A problem opens only after a node has had time to restart."""
+    edges = [edge for edge in status["edges"] if not edge["left"] and not edge["expired"]]
+    return all(member["reachable"] for member in status["members"]) and all(edge["attached_to"] for edge in edges)
 
 
 def main() -> None:

@@ -70,10 +70,10 @@ def main(gateway: Gateway) -> None:
     problems = {(one["model"], one["kind"]) for one in site["problems"]}
     expected = {("typo", "probe"), ("routed-typo", "probe"), ("keyless", "metrics"), ("scraped", "adapter")}
     require("checks, scrapes and adapters that fail are reported, and no others", problems == expected, site)
+    messages = ("model 'typo' not found", "Invalid API Key")
+    wait("the problems to open", lambda: all(one in gateway.run("doctor").stdout for one in messages))
     for place, text in {"doctor": gateway.run("doctor").stdout, "the log": gateway.logs()}.items():
-        require(
-            f"{place} has the servers' messages", "model 'typo' not found" in text and "Invalid API Key" in text, text
-        )
+        require(f"{place} has the servers' messages", all(one in text for one in messages), text)
     require("the base model does not answer for an adapter", "error" in gateway.chat("adapter", max_tokens=4).json())
 
     answers = [gateway.chat(name, max_tokens=4).json() for name in ("one", "routed-one", "scraped")]

@@ -166,6 +166,12 @@ fn a_gateway_grows_into_a_mesh_with_its_keys_and_its_spending() {
     assert_eq!(chat(&gateway.url, KEY, "hi").0, 200);
     until(|| site.spent() == 5 * CALL_COST);
     assert_eq!(site.json("ledger check --json --mesh data")["balanced"], true);
+    until(|| {
+        let status = site.json("status --json --mesh data");
+        let rows = |name: &str| status[name].as_array().unwrap().iter();
+        rows("members").all(|member| member["reachable"] == true)
+            && rows("edges").all(|edge| edge["attached_to"].is_string())
+    });
     until(|| site.run("doctor --mesh data").status.success());
     assert_eq!(site.json("doctor --json --config edge-us.toml")["problems"], 0);
 }

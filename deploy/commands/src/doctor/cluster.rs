@@ -60,9 +60,14 @@ pub(super) async fn check(
     let checked: CliResult = async {
         let admin = admin?.learning(access.members);
         let status: StatusResponse = admin.get("/v1/status").await?;
-        list(&admin, findings).await;
+        let has_majority = list(&admin, findings).await;
         clock(host, &admin, &status, findings).await;
-        if findings.lists(AttentionKind::NoMajority) {
+        // The configuration can be read only with a majority, and the list may already say why there is none.
+        if !has_majority && findings.listed.iter().any(|item| item.severity != AttentionSeverity::Notice) {
+            return Ok(());
+        }
+        if status.leader.is_none() {
+            findings.problem(Area::Reachability, "central has no leader", "start a majority of its members");
             return Ok(());
         }
         let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
@@ -78,7 +83,8 @@ pub(super) async fn check(
     }
 }
 
-async fn list(admin: &AdminClient, findings: &mut Findings) {
+/// Adds central's list. Returns whether its node is known to have a majority.
+async fn list(admin: &AdminClient, findings: &mut Findings) -> bool {
     match problems::fetch(admin, false).await {
         Ok(list) => {
             if list.problems.is_empty() && list.has_majority {
@@ -89,6 +95,7 @@ async fn list(admin: &AdminClient, findings: &mut Findings) {
                 findings.warning(Area::Reachability, message, "resolve those above first");
             }
             findings.prepend(list.problems);
+            list.has_majority
         }
         Err(failure) => {
             let message = format!("cannot read central's list of problems: {}", failure.message());
@@ -97,6 +104,7 @@ async fn list(admin: &AdminClient, findings: &mut Findings) {
                 message,
                 "use the same release for central and this command",
             );
+            false
         }
     }
 }

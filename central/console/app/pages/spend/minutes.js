@@ -12,8 +12,6 @@ const RATE_MINUTES = 2;
 const FETCHED_ROWS = 10_000;
 const SHOWN_ROWS = 20;
 
-/** @typedef {Api.UsageGroup & Record<string, any>} Group */
-
 /** @param {{selection: Query, filters: Query, by: string, title: string, currency?: Api.Currency | null}} props */
 export function Minutes({ selection, filters, by, title, currency }) {
   const money = moneyIn(currency);
@@ -23,24 +21,25 @@ export function Minutes({ selection, filters, by, title, currency }) {
   const latest = useApi("/v1/usage", { ...selection, by, since: `${RATE_MINUTES}m`, limit: FETCHED_ROWS }, POLL);
   /** @param {Api.UsageReport} report */
   const chart = (report) => {
-    const costs = new Map(report.rows.map((/** @type {Group} */ row) => [Date.parse(row.minute), Number(row.cost)]));
+    const costs = new Map(report.rows.map((row) => [Date.parse(row.values.minute ?? ""), Number(row.cost)]));
     // The period begins within a minute, which is left out.
     const times = Array.from({ length: 60 }, (_minute, index) => (Math.floor(Number(report.since) / MINUTE) + 1 + index) * MINUTE);
     const series = [{ label: "Spend", color: "--series-1", values: times.map((time) => costs.get(time) ?? 0) }];
     const kept_from = Number(report.kept_from) > Number(report.since) ? report.kept_from : null;
     return html`<${SpendGaps} report=${{ ...report, kept_from }} /><${TimeChart} label="Spend per minute" kind="bars" height=${220} times=${times} series=${series} format=${money} />`;
   };
-  // Without receipts, central answers with whole hours.
-  const span = Math.max(Math.round((Number(latest.at) - Number(latest.data?.since)) / MINUTE), RATE_MINUTES);
+  // Without receipts, central answers with whole hours. Its time is read from the chart's period, because the browser's may be wrong.
+  const end = Number(minutes.data?.since) + 60 * MINUTE;
+  const span = Math.max(Math.round((end - Number(latest.data?.since)) / MINUTE) || 0, RATE_MINUTES);
   const rows = latest.data?.rows.toSorted((one, other) => Number(other.cost) - Number(one.cost)).slice(0, SHOWN_ROWS);
-  /** @type {Column<Group>[]} */
+  /** @type {Column<Api.UsageGroup>[]} */
   const columns = [
-    { title, cell: (row) => rowName(row[by]) },
+    { title, cell: (row) => rowName(row.values[by]) },
     { title: "Spend a minute", align: "right", cell: (row) => money(Number(row.cost) / span) },
     { title: "Requests a minute", align: "right", cell: (row) => fmt.rate(Number(row.calls) / span) },
   ];
-  /** @param {Group} row */
-  const rowHref = (row) => row[by] && href("spend", { ...filters, [by]: row[by], view: "minutes" });
+  /** @param {Api.UsageGroup} row */
+  const rowHref = (row) => row.values[by] && href("spend", { ...filters, [by]: row.values[by], view: "minutes" });
   return html`<${Loaded} source=${minutes}>${chart}<//><${LoadError} source=${latest} />
     ${rows &&
     html`<${Section} title="Fastest in the last ${span} minutes" hint=${latest.data?.next && "Partial: add a filter"}>
