@@ -16,7 +16,7 @@ from traffic import API, Call, Traffic, by_name, on_loopback
 from harness.catalog import Price
 from harness.checks import Verdicts, require, wait_for
 from harness.gateway import PROVIDER_KEY
-from harness.web import is_ok
+from harness.web import Json, is_ok
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/operate/multi-region.md"
 MAX_COMMANDS = 8

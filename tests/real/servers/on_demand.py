@@ -8,7 +8,7 @@ import time
 from llama import KEY, start_llama, with_key
 
 from harness.catalog import self_hosted
-from harness.checks import require
+from harness.checks import require, wait_for
 from harness.gateway import Gateway
 from harness.processes import free_port
 from harness.web import fetch, is_ok
@@ -71,7 +71,7 @@ def main(gateway: Gateway) -> None:
     expected = {("typo", "probe"), ("routed-typo", "probe"), ("keyless", "metrics"), ("scraped", "adapter")}
     require("checks, scrapes and adapters that fail are reported, and no others", problems == expected, site)
     messages = ("model 'typo' not found", "Invalid API Key")
-    wait("the problems to open", lambda: all(one in gateway.run("doctor").stdout for one in messages))
+    wait_for("the problems to open", lambda: all(one in gateway.run("doctor").stdout for one in messages), poll_s=1)
     for place, text in {"doctor": gateway.run("doctor").stdout, "the log": gateway.logs()}.items():
         require(f"{place} has the servers' messages", all(one in text for one in messages), text)
     require("the base model does not answer for an adapter", "error" in gateway.chat("adapter", max_tokens=4).json())
