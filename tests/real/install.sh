@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the packages and the image from $PORTOLAN, and serves a request from each, outside the checkout.
-# Arguments choose parts: tarball deb image compose. Nothing is installed into this machine but the tools.
+# Arguments choose parts: tarball deb deb_join image compose compose_join. Nothing is installed into this machine but the tools.
 # shellcheck source=tests/real/install/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/install/common.sh"
 compose_prefix=${REAL_HOME:-$HOME/.cache/portolan/peers}/compose
@@ -86,7 +86,37 @@ check_deb() {
     echo "PASS an upgrade, a removal and a purge keep the spending"
 }
 
-# The containers share the test's network, because a bridge would need firewall rules.
+# Starts the first machine of a mesh in a network namespace of its own, and exports a token for the region `us`.
+invite_machine() {
+    ip netns add first
+    ip link add mesh up type veth peer name mesh netns first
+    ip address add 192.0.2.2/24 dev mesh
+    printf '%s\n' 'link set lo up' 'link set mesh up' 'address add 192.0.2.1/24 dev mesh' | ip -netns first -batch -
+    local first=(ip netns exec first)
+    spawn proxy socat TCP-LISTEN:8001,bind=192.0.2.2,fork TCP:127.0.0.1:8000
+    cp "$repository/deploy/config.yaml" first.yaml
+    redirect_provider first.yaml http://192.0.2.2:8001
+    spawn first OPENAI_API_KEY="$OPENAI_API_KEY" PORTOLAN_KEY="$PORTOLAN_KEY" "${first[@]}" \
+        "$PORTOLAN" serve -f first.yaml --data first --region eu --advertise 192.0.2.1
+    await_start first "${first[@]}" curl -fsS http://127.0.0.1:8080/readyz
+    PORTOLAN_JOIN=$("$PORTOLAN" regions add us --mesh first | grep -o 'portolan-join-.*')
+    export PORTOLAN_JOIN
+}
+
+check_deb_join() {
+    overlay_system
+    dpkg --no-triggers -i dist/*.deb >>dpkg.log
+    invite_machine
+    sed -i "s/^PORTOLAN_JOIN=/&$PORTOLAN_JOIN/" /etc/portolan/serve.env
+    for _ in first again; do
+        start_service
+        serves env PORTOLAN_MESH=/var/lib/portolan /usr/bin/portolan
+        stop_service
+    done
+    echo "PASS the .deb joins a mesh with only a token, and restarts with the used token"
+}
+
+# Prepares a container that shares the test's network.
 prepare_container() {
     cp "$repository/deploy/config.yaml" config.yaml
     redirect_provider config.yaml https://provider.test:8443
@@ -118,6 +148,13 @@ check_image() {
     echo "PASS the probe tells healthy from unhealthy, and the container stops cleanly"
 }
 
+# Starts podman's Docker API, and sets `compose` to the command that uses it.
+start_engine() {
+    ./podman system service --time 0 "unix://$work/podman.sock" 2>>podman.log &
+    await test -S podman.sock
+    compose=(env "HOME=$work" "DOCKER_HOST=unix://$work/podman.sock" "$compose_prefix/bin/docker-compose" --progress quiet)
+}
+
 check_compose() {
     prepare_container
     cp "$repository/deploy/compose.yaml" .
@@ -130,9 +167,7 @@ services:
     ports: !reset []
     volumes: [./resolv.conf:/etc/resolv.conf:ro]
 EOF
-    ./podman system service --time 0 "unix://$work/podman.sock" 2>>podman.log &
-    await test -S podman.sock
-    local compose=(env "HOME=$work" "DOCKER_HOST=unix://$work/podman.sock" "$compose_prefix/bin/docker-compose" --progress quiet)
+    start_engine
     [ "$("${compose[@]}" -f compose.yaml config --images)" = "localhost/portolan:$(./podman inspect \
         -f '{{index .Labels "org.opencontainers.image.version"}}' localhost/portolan:test)" ]
     export PORTOLAN_IMAGE=localhost/portolan:test
@@ -146,6 +181,23 @@ EOF
         "${compose[@]}" down
     done
     echo "PASS the Compose file serves a request, passes its health check and keeps its data"
+}
+
+# The files are unchanged, so the container is behind a bridge, and the mesh reaches it through the published ports.
+check_compose_join() {
+    cp "$repository"/deploy/{config,compose,compose.mesh}.yaml .
+    mount -t tmpfs tmpfs /run
+    invite_machine
+    start_engine
+    compose+=(-f compose.yaml -f compose.mesh.yaml)
+    # The test's resolver has port 53 of loopback.
+    export PORTOLAN_IMAGE=localhost/portolan:test PORTOLAN_HOST_IP=192.0.2.2
+    for _ in first again; do
+        "${compose[@]}" up -d --pull never
+        serves "${compose[@]}" exec -T gateway portolan
+        "${compose[@]}" down
+    done
+    echo "PASS the Compose files join a mesh with only a token, and restart with the used token"
 }
 
 # Builds the image with a podman whose state is all in $work.
@@ -170,18 +222,18 @@ if [ "${1:-}" = --inside ]; then
 fi
 
 find_portolan
-[ $# -gt 0 ] || set -- tarball deb image compose
-for program in podman runc systemd-analyze ip jq openssl; do
-    command -v "$program" >/dev/null || apt-get install -y -qq --no-install-recommends podman runc systemd iproute2 jq openssl
+[ $# -gt 0 ] || set -- tarball deb deb_join image compose compose_join
+for program in podman runc systemd-analyze ip iptables socat jq openssl; do
+    command -v "$program" >/dev/null || apt-get install -y -qq --no-install-recommends podman runc systemd iproute2 iptables socat jq openssl
 done
 prepare_work_directory
 for part; do
     case $part in
-    tarball | deb) [ -d "$work/dist" ] || "$repository/deploy/package/build.sh" --executable "$PORTOLAN" --out "$work/dist" >/dev/null ;;
-    image | compose) [ -e "$work/podman" ] || build_image ;;
-    *) die "unknown part $part; the parts are tarball, deb, image and compose" 2 ;;
+    tarball | deb | deb_join) [ -d "$work/dist" ] || "$repository/deploy/package/build.sh" --executable "$PORTOLAN" --out "$work/dist" >/dev/null ;;
+    image | compose | compose_join) [ -e "$work/podman" ] || build_image ;;
+    *) die "unknown part $part; the parts are tarball, deb, deb_join, image, compose and compose_join" 2 ;;
     esac
-    if [ "$part" = compose ] && [ ! -x "$compose_prefix/bin/docker-compose" ]; then
+    if [[ $part = compose* ]] && [ ! -x "$compose_prefix/bin/docker-compose" ]; then
         command -v micromamba >/dev/null || { echo "SKIPPED compose: micromamba is needed to install it" && continue; }
         micromamba create -y -q -p "$compose_prefix" -c conda-forge docker-compose
     fi

@@ -31,6 +31,8 @@ class Gateway(Mesh):
         super().__init__(binary)
         self.provider = provider or ModelServer(slots=10_000, context=1_000_000, key=PROVIDER_KEY)
         self.url = f"http://127.0.0.1:{free_port()}"
+        self.options: list[str] = []
+        """Further options of `serve`, from its next start."""
         if joinable:
             self.central_addresses = [f"127.0.0.1:{free_port()}"]
         self._environment = isolated(
@@ -60,7 +62,7 @@ class Gateway(Mesh):
             return
         advertise = [f"--advertise={address}" for address in self.central_addresses]
         executable = Path(binary or self.binary).resolve()
-        process = self.spawn([*wrapper, executable, "serve", *advertise], node.log, self._environment)
+        process = self.spawn([*wrapper, executable, "serve", *advertise, *self.options], node.log, self._environment)
         node.pid = process.pid
         node.stopped = False
         process.wait_until(f"`{self.binary} serve`", lambda: "Console: " in process.output())

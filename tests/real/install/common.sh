@@ -16,7 +16,7 @@ prepare_work_directory() {
 
 # Runs the script again as `SCRIPT --inside WORK ARGUMENT...`. Its processes and mounts end with it.
 isolate() {
-    env -i PATH="$PATH" HOME="$HOME" ${REAL_HOME:+"REAL_HOME=$REAL_HOME"} \
+    env -i PATH="$PATH" HOME="$HOME" ${PORTOLAN:+"PORTOLAN=$PORTOLAN"} ${REAL_HOME:+"REAL_HOME=$REAL_HOME"} \
         unshare --net --pid --fork --kill-child --mount-proc "$0" --inside "$work" "$@"
 }
 
