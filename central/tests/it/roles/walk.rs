@@ -54,6 +54,7 @@ const BY_PREFIX: [(&str, &str, &str); 20] = [
     ("/v1/placement", "read_mesh", "operate"),
     ("/v1/verify", "operate", "operate"),
     ("/v1/edges", "read_mesh", "correct_ledger"),
+    ("/v1/problems", "read_usage", "read_usage"),
     ("/v1/live", "read_mesh", "read_mesh"),
     ("/metrics", "read_mesh", "read_mesh"),
 ];
