@@ -11,6 +11,7 @@ mod conversations;
 mod in_flight;
 mod neighbours;
 mod outage;
+mod outcomes;
 mod pick;
 mod plan;
 pub(crate) mod reachability;
@@ -62,6 +63,10 @@ pub(crate) struct RegionSteering {
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
     /// The models that have stopped answering at a region or provider.
     pub(crate) silences: silence::TargetSilences,
+    /// The same for calls whose only target is a hosted model. It affects no routing.
+    pub(crate) sole_silences: silence::TargetSilences,
+    /// Outcomes of requests and attempts, for the report to central.
+    pub(crate) outcomes: Lock<outcomes::OutcomeCounter>,
     pub(crate) neighbours: Lock<Neighbours>,
     pub(crate) readiness: Lock<edge_core::readiness::Readiness>,
     /// The latest plan from central.
@@ -100,7 +105,9 @@ impl RegionSteering {
             announcements: Lock::default(),
             audit: Lock::default(),
             silent: watch::Sender::default(),
-            silences: silence::TargetSilences::new(host),
+            silences: silence::TargetSilences::new(host, true),
+            sole_silences: silence::TargetSilences::new(host, false),
+            outcomes: Lock::default(),
             neighbours: Lock::default(),
             readiness: Lock::default(),
             cold_starts: cold_starts::ColdStarts::new(plan.subscribe()),

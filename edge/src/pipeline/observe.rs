@@ -6,6 +6,7 @@ pub(crate) mod attempts;
 pub(crate) mod debug;
 mod failures;
 pub(crate) mod metrics;
+mod outcomes;
 pub(crate) mod queries;
 mod recent;
 mod refusals;
@@ -97,6 +98,7 @@ impl CallReporter {
         refusal.into_iter().for_each(|refusal| self.refusals.push(refusal));
         recent::record(self, summary);
         traffic::record(self, summary);
+        outcomes::record(self, summary);
         if summary.caller.is_some() || self.refusals.admits_anonymous(summary.arrival.started) {
             access_log::record(self, summary);
             spans::record(&self.node, summary);

@@ -1,11 +1,12 @@
 //! Keeps a [`SilenceDetector`] for each model at each region and provider, whatever path leads there.
 //!
-//! Calls that have only one such target are not tracked and take no lock here.
+//! Calls that have only one such target are tracked apart, for the report to central, and only at providers.
 
-use base::{GenerationCache, Mono, TenantName};
+use base::{GenerationCache, ModelName, Mono, Name, TenantName};
 use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath};
 use runtime::{Host, Lock};
 use upstream::{AffinityId, CallWork, SilenceDetector, SilenceTicket, Suspicion, WaitOutcome};
+use wire::regions::SilentModel;
 
 /// Maximum targets tracked.
 const MAX_TARGETS: usize = 16 * 1024;
@@ -14,6 +15,8 @@ const MAX_TARGETS: usize = 16 * 1024;
 #[derive(Debug)]
 pub(crate) struct TargetSilences {
     host: Host,
+    /// Whether the calls have other targets.
+    has_failover: bool,
     targets: Lock<GenerationCache<AffinityId, TargetState>>,
 }
 
@@ -21,6 +24,8 @@ pub(crate) struct TargetSilences {
 #[derive(Debug, Default)]
 struct TargetState {
     detector: SilenceDetector,
+    /// The provider and the name of a hosted model.
+    hosted: Option<(Name, ModelName)>,
     /// Whether the current silence has been logged.
     is_logged: bool,
 }
@@ -34,8 +39,22 @@ pub(crate) struct AttemptWait<'a> {
 }
 
 impl TargetSilences {
-    pub(super) fn new(host: &Host) -> Self {
-        Self { host: host.clone(), targets: Lock::new(GenerationCache::with_capacity(MAX_TARGETS)) }
+    pub(super) fn new(host: &Host, has_failover: bool) -> Self {
+        Self {
+            host: host.clone(),
+            has_failover,
+            targets: Lock::new(GenerationCache::with_capacity(MAX_TARGETS)),
+        }
+    }
+
+    /// The hosted models that have stopped answering.
+    pub(super) fn silent_models(&self, now: Mono) -> Vec<SilentModel> {
+        let describe = |state: &TargetState| {
+            let silent_s = state.detector.silence(now)?.as_secs();
+            let (provider, model) = state.hosted.clone()?;
+            Some(SilentModel { provider, model, silent_s, has_failover: self.has_failover })
+        };
+        self.targets.lock().values().filter_map(describe).collect()
     }
 
     /// The advice for a call of `tenant` to `candidate` by `path`.
@@ -77,8 +96,11 @@ impl TargetSilences {
         let target = target_id(&attempt.candidate, &attempt.path);
         let now = self.host.now();
         let mut targets = self.targets.lock();
-        if targets.peek(&target).is_none() {
-            targets.insert(target, TargetState::default());
+        let provider = attempt.candidate.model.provider.as_ref().filter(|_| attempt.path.is_provider());
+        let is_current = |state: &TargetState| state.hosted.as_ref().map(|(known, _model)| known) == provider;
+        if !targets.peek(&target).is_some_and(is_current) {
+            let hosted = provider.map(|name| (name.clone(), attempt.candidate.served_name().clone()));
+            targets.insert(target, TargetState { hosted, ..TargetState::default() });
         }
         let ticket =
             targets.get_mut(&target).zip(work).map(|(state, work)| state.detector.begin(tenant, work, now));
@@ -89,7 +111,7 @@ impl TargetSilences {
 impl AttemptWait<'_> {
     /// See [`SilenceTicket::trial_deadline`].
     pub(crate) fn trial_deadline(&self) -> Option<Mono> {
-        self.ticket.as_ref()?.trial_deadline()
+        self.ticket.as_ref()?.trial_deadline().filter(|_| self.silences.has_failover)
     }
 
     /// Records the `outcome` of `attempt`. If that is a hedge at another target, the original counts as abandoned.

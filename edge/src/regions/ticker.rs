@@ -17,7 +17,7 @@ use wire::catalog::Coordinates;
 use wire::control::NodeAddr;
 use wire::regions::{
     EdgeObservations, LoadDatagram, LoadSignal, PoolDemand, PoolLoadReport, PoolObservations, Site, SiteName,
-    SiteSet, SiteStatus,
+    SiteSet, SiteStatus, TargetReport,
 };
 
 use super::conversations::MAX_ANNOUNCEMENTS;
@@ -430,6 +430,19 @@ impl RegionTicker {
         }
     }
 
+    fn target_report(&self, own: &BTreeMap<ModelName, PoolLoad>, now: Mono) -> TargetReport {
+        let silences = [&self.regions.sole_silences, &self.regions.silences];
+        let silent = silences.into_iter().flat_map(|silences| silences.silent_models(now));
+        let queues = own.iter().filter(|(_model, load)| load.queued > 0);
+        let outcomes = self.regions.outcomes.lock().take_report();
+        TargetReport {
+            outcomes,
+            silent: silent.take(MAX_PROBLEMS).collect(),
+            delays: self.edge.egress.delays().into_iter().take(MAX_PROBLEMS).collect(),
+            queued: queues.map(|(model, load)| (model.clone(), load.queued)).collect(),
+        }
+    }
+
     fn digest(&self, own: BTreeMap<ModelName, PoolLoad>, now: Mono) -> EdgeObservations {
         let routers = self.regions.routers.load();
         let mut pools = BTreeMap::new();
@@ -480,6 +493,7 @@ impl RegionTicker {
             silent: self.silent,
             silent_nodes: base::Since(BTreeSet::clone(&self.regions.silent.borrow())),
             pools,
+            targets: Some(self.target_report(&own, now)).into(),
             outages: own.into_values().flat_map(|load| load.outages).collect(),
             overbilling: self
                 .regions

@@ -262,6 +262,7 @@ impl<'a> AttemptHistory<'a> {
                 message: upstream_message,
                 usage,
                 request_id,
+                is_account_limit: Since(matches!(error.verdict.health, HealthSignal::AccountLimited(_))),
             });
         }
         self.record_hop(&error.progress, error.status, error.verdict.code, error.usage);

@@ -510,6 +510,7 @@ mod tests {
             message: "no".to_owned(),
             usage: base::Since(Some(Usage::default())),
             request_id: base::Since(Some("their-77".to_owned())),
+            is_account_limit: base::Since(false),
         };
         let hops = RecordedHops { hops: &[hop], notes: &[(0, note)] };
         let record: serde_json::Value =

@@ -117,10 +117,17 @@ impl SilenceDetector {
     /// The advice for a new call of `tenant`.
     #[must_use]
     pub fn suspicion(&self, tenant: &TenantName, now: Mono) -> Suspicion {
-        let Some(since) = self.suspect_since(tenant, now) else { return Suspicion::None };
+        let Some(since) = self.suspect_since(Some(tenant), now) else { return Suspicion::None };
         let pause = (now.since(since) / 2).clamp(MIN_SILENCE, MAX_TRIAL_PAUSE);
         let pause = if self.diverted < MIN_DIVERTED { IDLE_TRIAL_PAUSE } else { pause };
         if now < self.last_sent + pause { Suspicion::Avoid } else { Suspicion::Trial }
+    }
+
+    /// The length of a suspect silence, for operators. It is no longer reported once calls have stopped testing it.
+    #[must_use]
+    pub fn silence(&self, now: Mono) -> Option<Duration> {
+        let since = self.suspect_since(None, now)?;
+        (now < self.last_sent + IDLE_TRIAL_PAUSE * 2).then(|| now.since(since))
     }
 
     /// Whether any call has waited unusually long, which is enough reason for a probe.
@@ -136,7 +143,7 @@ impl SilenceDetector {
 
     /// Registers a call that is being sent.
     pub fn begin(&mut self, tenant: &TenantName, work: CallWork, now: Mono) -> SilenceTicket {
-        let trial_deadline = self.suspect_since(tenant, now).map(|since| {
+        let trial_deadline = self.suspect_since(Some(tenant), now).map(|since| {
             self.trials = self.trials.saturating_add(1);
             // Waits of 1, 2, 1, 4, 1, 2, 1, 8, … units are mostly short, and still find an upstream that has become slow.
             let unit = self.times(work).longest(work).saturating_mul(2).max(MIN_TRIAL_WAIT);
@@ -187,15 +194,15 @@ impl SilenceDetector {
         self.whole.mark_overtaken();
     }
 
-    /// The start of the silence, if it is suspect.
-    fn suspect_since(&self, tenant: &TenantName, now: Mono) -> Option<Mono> {
+    /// The start of the silence, if it is suspect. Without a `tenant`, every tenant's evidence counts in full.
+    fn suspect_since(&self, tenant: Option<&TenantName>, now: Mono) -> Option<Mono> {
         let since = self.unanswered.first().map(|call| call.began).filter(|at| now >= *at + MIN_SILENCE)?;
-        let own = tenant_id(tenant);
+        let own = tenant.map(tenant_id);
         let mut sums = BTreeMap::<_, f64>::new();
         let mut total = 0.0;
         let is_enough = self.unanswered.iter().any(|call| {
             let sum = sums.entry(call.tenant).or_default();
-            let limit = if call.tenant == own { f64::MAX } else { MAX_TENANT_EVIDENCE };
+            let limit = if own.is_none_or(|own| call.tenant == own) { f64::MAX } else { MAX_TENANT_EVIDENCE };
             let chance = self.times(call.work).chance(call.work, call.waited(now), call.abandoned.is_some());
             let evidence = (-chance.ln()).min(MAX_CALL_EVIDENCE);
             total += evidence.min((limit - *sum).max(0.0));

@@ -314,6 +314,9 @@ pub struct AttemptNote {
     pub usage: Since<2, Option<Usage>>,
     /// The id that the upstream gave to the request.
     pub request_id: Since<2, Option<String>>,
+    /// Whether the account has reached a quota of all its models, as when it has no credit.
+    #[serde(default)]
+    pub is_account_limit: Since<4, bool>,
 }
 
 /// One attempt at an upstream, or at a node that reported nothing about its own attempts.

@@ -12,6 +12,7 @@ mod reports;
 mod sites;
 mod speed;
 mod table;
+mod targets;
 
 use std::collections::BTreeMap;
 
@@ -29,6 +30,9 @@ pub use reports::{
 };
 pub use sites::{Site, SiteSet};
 pub use table::{ClassWeights, OrderKind, SiteWeights, TOTAL_WEIGHT, TableDelta, TrafficOrder, TrafficTable};
+pub use targets::{
+    FailureSample, OutcomeCounts, OutcomeSubject, ReplicaDelay, SilentModel, TargetReport, UpstreamFailure,
+};
 
 /// Marks a fleet's problem that passes by itself, such as the pull of an image.
 pub const POD_IN_PREPARATION: &str = "a pod is being prepared";

@@ -14,7 +14,7 @@ use crate::pipeline::routing::{CallRoute, standing};
 use crate::regions::silence::AttemptWait;
 
 impl Dispatcher {
-    /// Registers an attempt, unless the call has no other target, or its wait says nothing about the target.
+    /// Registers an attempt, unless the call's only target is a region, or its wait says nothing about the target.
     pub(super) fn begin_wait(
         &self,
         (attempt, bound): (&TargetAttempt, &CostBound),
@@ -23,11 +23,14 @@ impl Dispatcher {
         route: &CallRoute,
     ) -> Option<AttemptWait<'_>> {
         let is_inference = head.passthrough().is_none() && !head.is_verification();
-        (route.has_other_target(&attempt.candidate) && is_inference).then(|| {
+        let has_failover = route.has_other_target(&attempt.candidate);
+        let silences = if has_failover { &self.regions.silences } else { &self.regions.sole_silences };
+        let is_hosted = attempt.path.is_provider() && head.mcp().is_none();
+        ((has_failover || is_hosted) && is_inference).then(|| {
             let reasons = standing::reasons(&attempt.candidate.model, call);
             let max_output = bound.output.filter(|_| head.operation.is_capped());
             let work = CallWork::new(head.responds_early(), head.input, max_output, reasons);
-            self.regions.silences.begin(attempt, &head.tenant, (head.queue_timeout_ms == 0).then_some(work))
+            silences.begin(attempt, &head.tenant, (head.queue_timeout_ms == 0).then_some(work))
         })
     }
 

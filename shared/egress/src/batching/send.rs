@@ -177,7 +177,14 @@ fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply>
         BatchReply::Done(Err(Box::new(CallError {
             failure: CallFailure { code, message, body: None, ..failure.clone() },
             tail: CallTail { outcome: Outcome::Failed, code: Some(code), usage, ..tail.clone() },
-            notes: vec![AttemptNote { hop, status, message: String::new(), usage: Since(usage), request_id }],
+            notes: vec![AttemptNote {
+                hop,
+                status,
+                message: String::new(),
+                usage: Since(usage),
+                request_id,
+                is_account_limit: Since(false),
+            }],
         })))
     };
     shares(members, tail).into_iter().map(own_failure).collect()

@@ -40,6 +40,8 @@ pub(super) struct ConnectionPool {
     stale_at: Option<Mono>,
     /// When and why a call last failed to connect, unless a later dial succeeded.
     connect_error: Option<(Mono, String)>,
+    /// When a response was last read to its end.
+    answered: Mono,
 }
 
 impl ConnectionPool {
@@ -66,16 +68,19 @@ pub(crate) struct KeepAliveOptions {
 }
 
 impl crate::Egress {
-    /// The upstreams that calls failed to connect to in the last five minutes and that no dial has reached since, each
-    /// with its error.
+    /// The upstreams that calls failed to connect to in the last five minutes and that have not been reached since, for any
+    /// of their models. Each comes with its error.
     #[must_use]
     pub fn connect_errors(&self) -> BTreeMap<Name, String> {
         const RECENT: Duration = Duration::from_secs(300);
         let groups = self.shared.groups.load();
         let now = self.shared.host.now();
-        let errors = groups.values().flat_map(|group| &group.instances).filter_map(|instance| {
+        let instances = || groups.values().flat_map(|group| &group.instances);
+        let errors = instances().filter_map(|instance| {
             let (at, error) = instance.connections().lock().connect_error.clone()?;
-            (now < at + RECENT).then(|| (instance.spec.name.clone(), error))
+            let mut same = instances().filter(|other| other.spec.name == instance.spec.name);
+            (now < at + RECENT && same.all(|other| other.connections().lock().answered <= at))
+                .then(|| (instance.spec.name.clone(), error))
         });
         errors.collect()
     }
@@ -126,9 +131,12 @@ impl UpstreamInstance {
         now: Mono,
         keep_alive: KeepAliveOptions,
     ) {
-        let Some(connection) = connection.release(now) else { return };
+        let released = connection.release(now);
         let mut pool = self.connections().lock();
-        if pool.idle.len() < keep_alive.max_idle {
+        pool.answered = now;
+        if let Some(connection) = released
+            && pool.idle.len() < keep_alive.max_idle
+        {
             pool.idle.push(connection);
         }
     }

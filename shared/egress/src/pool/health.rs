@@ -344,8 +344,12 @@ impl EgressState {
             if !member.has_probe() {
                 return member.set_problem(ReplicaProblemKind::Probe, None);
             }
-            member.begin_probe(shared.host.now());
+            let began = shared.host.now();
+            member.begin_probe(began);
             let sent = shared.send_probe(permit, &call, body).await;
+            if sent.is_ok() {
+                member.time_probe(began, shared.host.now());
+            }
             member.end_probe(WaitOutcome::of(sent.as_ref().err().map(|(code, _why)| *code)));
             let failure = sent
                 .err()

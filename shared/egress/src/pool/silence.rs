@@ -1,4 +1,4 @@
-//! Finds a replica that hangs.
+//! Finds a replica that hangs, and reports one that is slow.
 //!
 //! An overdue call causes a probe. While that is unanswered, or the [`SilenceDetector`] is suspicious, new calls prefer
 //! other replicas. A full server looks the same, so more is needed to eject the replica and move its calls: it reports
@@ -8,14 +8,15 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Tokens};
+use base::{Mono, Tokens, Usage};
 use runtime::{Host, Lock};
 use tokio::sync::Notify;
 use upstream::{
-    CallWork, EngineActivity, SilenceDetector, SilenceTicket, Suspicion, TripReason, VERDICT_SILENCE,
-    WaitOutcome,
+    CallWork, EngineActivity, SilenceDetector, SilenceTicket, SlowdownDetector, Suspicion, TripReason,
+    VERDICT_SILENCE, WaitOutcome,
 };
 use wire::call::{CallHead, ServeAt};
+use wire::regions::ReplicaDelay;
 
 use crate::pool::EgressState;
 use crate::pool::instance::{UpstreamInstance, jitter};
@@ -33,6 +34,7 @@ pub(super) struct ReplicaSilence {
 #[derive(Debug, Default)]
 struct SilenceState {
     detector: SilenceDetector,
+    slowdown: SlowdownDetector,
     activity: EngineActivity,
     /// The start of the first probe since the last answer.
     probed: Option<Mono>,
@@ -103,7 +105,51 @@ impl SilenceState {
     }
 }
 
+impl crate::Egress {
+    /// Returns the replicas that are slow or have stopped answering.
+    #[must_use]
+    pub fn delays(&self) -> Vec<ReplicaDelay> {
+        let now = self.shared.host.now();
+        let groups = self.shared.groups.load();
+        groups.values().flat_map(|group| &group.instances).filter_map(|member| member.delay(now)).collect()
+    }
+}
+
 impl UpstreamInstance {
+    fn delay(&self, now: Mono) -> Option<ReplicaDelay> {
+        // A slow replica is silent between its answers.
+        let is_long = |silence: &Duration| *silence >= VERDICT_SILENCE / 2;
+        let silence = if self.has_probe() {
+            self.probe_delay(now)
+        } else {
+            self.silence().state.lock().detector.silence(now)
+        };
+        let silence = silence.filter(is_long);
+        let slowdown = self.silence().state.lock().slowdown.verdict(now);
+        let delay = silence.or_else(|| slowdown.filter(|_| !self.loads_on_demand()))?;
+        Some(ReplicaDelay {
+            model: self.spec.model.clone(),
+            replica: self.spec.name.clone(),
+            delay_ms: u32::try_from(delay.as_millis()).unwrap_or(u32::MAX),
+            is_silent: silence.is_some(),
+        })
+    }
+
+    /// Records the time of a client's answer. Only tokens tell how much work it was.
+    pub(super) fn time_answer(&self, took: Duration, usage: &Usage, now: Mono) {
+        if self.spec.at == ServeAt::Replicas && usage.input > Tokens(0) {
+            self.silence().state.lock().slowdown.record_answer(took, usage, self.slow_limit(), now);
+        }
+    }
+
+    pub(super) fn time_probe(&self, began: Mono, now: Mono) {
+        self.silence().state.lock().slowdown.record_probe(now.since(began), self.slow_limit(), now);
+    }
+
+    fn slow_limit(&self) -> Duration {
+        Duration::from_millis(self.spec.serving.slow_ms.into())
+    }
+
     /// The advice for a new call. No client's call tests a replica whose probe is late.
     pub(super) fn suspicion(&self, call: &CallHead, now: Mono) -> Suspicion {
         if self.probe_delay(now).is_some() {
@@ -124,7 +170,7 @@ impl UpstreamInstance {
     /// For how long probes have been unanswered, if that exceeds `slow_ms`.
     pub(super) fn probe_delay(&self, now: Mono) -> Option<Duration> {
         let delay = now.since(self.silence().state.lock().probed?);
-        (delay > Duration::from_millis(self.spec.serving.slow_ms.into()) && self.has_probe()).then_some(delay)
+        (delay > self.slow_limit() && self.has_probe()).then_some(delay)
     }
 
     /// Whether silence calls for a probe, although the replica may be busy.

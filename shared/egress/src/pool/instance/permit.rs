@@ -319,6 +319,9 @@ impl InstancePermit {
         self.first_token = ModelSpeed::from_measured(self.instance.spec.serving.speed)
             .estimate_first_token(elapsed, usage.as_ref());
         if let Some(usage) = usage {
+            if !self.is_probe && !self.only_tokenizes {
+                self.instance.time_answer(elapsed, &usage, now);
+            }
             let tokens = usage.input.saturating_add(usage.output);
             if let Some(ticket) = &mut self.ticket {
                 self.instance.runtime.state.lock().settle(ticket, tokens.0);
