@@ -5,7 +5,6 @@
 //! and the `feeds` of the event stream run only while somebody watches.
 
 pub(crate) mod checks;
-pub(crate) mod failures;
 mod feeds;
 mod history;
 pub(crate) mod models;
@@ -42,6 +41,8 @@ const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 /// How long a single summary waits for the usage store.
 const SPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a change of the configuration can be named as the cause of failures.
+const RECENT_EDITS: Duration = Duration::from_secs(3_600);
 /// The time that edges have to apply an epoch before they count as lagging.
 const EPOCH_GRACE: Duration = Duration::from_secs(5);
 /// Maximum number of open problems in a response.
@@ -156,7 +157,10 @@ impl LiveView {
         });
         let listening = now.since(*self.listening_since.lock());
         let reports = self.regions.reports.lock().clone();
-        let failing_models = self.history.lock().failures.failing.clone();
+        let placed = Arc::clone(&self.regions.placed.lock());
+        let edits = consensus.read(|state| {
+            state.history().edits().take_while(|record| at.since(record.at) < RECENT_EDITS).cloned().collect()
+        });
         let problems = Arc::clone(&self.problems.lock());
         MeshSnapshot {
             problems,
@@ -175,7 +179,8 @@ impl LiveView {
             edges,
             reports,
             listening,
-            failing_models,
+            placed,
+            edits,
             config_problems: self.status.config_health.problems(),
             checks: self.checks.latest(),
         }

@@ -4,6 +4,7 @@
 //! not import this module.
 
 mod changes;
+mod failures;
 mod finding;
 mod models;
 mod nodes;

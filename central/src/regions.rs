@@ -5,6 +5,7 @@
 //! expired registrations in `registrations`. `views` renders the state for operators.
 
 mod observations;
+mod outcomes;
 mod placement_status;
 mod placer;
 mod problem;
@@ -35,7 +36,9 @@ use crate::consensus::Consensus;
 use crate::seal::SealKeys;
 use crate::sessions::EdgeSessions;
 use observations::MeshObservations;
+pub(crate) use outcomes::FailureEpisode;
 pub(crate) use reports::{EdgeReports, RecentReports};
+pub(crate) use starts::PlacedModels;
 
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between plans, and between confirmations of an unchanged plan.
@@ -53,6 +56,8 @@ pub(crate) struct RegionScheduler {
     observations: Lock<MeshObservations>,
     /// The edges' reports, for the live view.
     pub(crate) reports: Lock<EdgeReports>,
+    /// The placed models as of the last update of their start states.
+    pub(crate) placed: Lock<Arc<PlacedModels>>,
     /// The committed state that is pushed to edges.
     agreed: watch::Sender<Arc<RegionsState>>,
     starts: watch::Sender<starts::StartStates>,
@@ -80,6 +85,7 @@ impl RegionScheduler {
             metrics,
             observations,
             reports: Lock::default(),
+            placed: Lock::default(),
             agreed: watch::Sender::default(),
             starts: watch::Sender::default(),
             registration_turn: tokio::sync::Mutex::default(),
@@ -166,8 +172,9 @@ impl RegionScheduler {
             if now >= starts_due {
                 starts_due = now + STARTS_INTERVAL;
                 self.observations.lock().demand_unverified(&catalog, &agreed, now);
-                let states =
+                let (states, placed) =
                     self.observations.lock().start_states(&catalog, &agreed, now, self.consensus.wall());
+                *self.placed.lock() = Arc::new(placed);
                 if states != *self.starts.borrow() {
                     self.starts.send_replace(states);
                 }

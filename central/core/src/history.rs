@@ -133,6 +133,12 @@ impl EpochHistory {
         self.records.iter().map(|retained| &*retained.record)
     }
 
+    /// The retained epochs that somebody made and that can be undone alone, newest first.
+    pub fn edits(&self) -> impl Iterator<Item = &Arc<EpochRecord>> {
+        let edits = self.records.iter().rev().filter(|one| !one.is_automatic && !one.record.is_merged());
+        edits.map(|retained| &retained.record)
+    }
+
     /// The changes that undo the epochs after `epoch`, those with the oldest versions of objects first.
     pub(crate) fn previous_versions(&self, epoch: Epoch) -> impl Iterator<Item = &Change> {
         self.records().filter(move |record| record.epoch > epoch).flat_map(|record| record.back.iter().rev())

@@ -6,7 +6,6 @@ use std::time::Duration;
 use base::{Epoch, Name, RegionName, WallMs};
 use central_core::EpochRecord;
 
-use super::failures::{FailureWindow, ModelOutcomes};
 use super::snapshot::{MeshSnapshot, is_lost};
 use super::traffic::{Rates, TrafficSums};
 use super::{LiveFilter, models, rounded, topology};
@@ -48,7 +47,6 @@ impl SeriesRange {
 pub(super) struct Sample {
     point: api::LivePoint,
     totals: Option<Rates>,
-    outcomes: ModelOutcomes,
 }
 
 /// The points and marks, oldest first.
@@ -62,7 +60,6 @@ pub(super) struct History {
     marked_epoch: Option<Epoch>,
     lost: BTreeSet<RegionName>,
     leader: Option<Name>,
-    pub(super) failures: FailureWindow,
 }
 
 /// The mesh during the last ten seconds.
@@ -85,17 +82,11 @@ pub(super) fn sample(mesh: &MeshSnapshot) -> Sample {
         cut_links: cut.take(MAX_FLOWS).map(|link| vec![link.from, link.to]).collect(),
         leader: mesh.leader().map(|leader| leader.node.name.clone()),
     };
-    let seconds = SeriesRange::Hour.step().as_secs_f64();
-    let outcomes = sums
-        .models
-        .iter()
-        .map(|(name, rates)| (name.clone(), (rates.requests * seconds, rates.failures * seconds)));
-    Sample { point, totals, outcomes: outcomes.collect() }
+    Sample { point, totals }
 }
 
 impl History {
-    pub(super) fn add(&mut self, mut sample: Sample) {
-        self.failures.add(std::mem::take(&mut sample.outcomes));
+    pub(super) fn add(&mut self, sample: Sample) {
         push_bounded(&mut self.hour, sample.point.clone(), SeriesRange::Hour.capacity() as usize);
         // A pause of the node ends the minute early.
         let step = SeriesRange::Day.step();

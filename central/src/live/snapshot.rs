@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, ModelName, Mono, Name, NodeId, RegionName, WallMs};
+use base::{Epoch, Mono, Name, NodeId, RegionName, WallMs};
 use central_core::regions::RegionsState;
 use wire::catalog::Catalog;
 
@@ -40,8 +40,9 @@ pub(crate) struct MeshSnapshot {
     pub(crate) reports: EdgeReports,
     /// How long this node has run without a pause.
     pub(crate) listening: Duration,
-    /// The models whose requests often fail, each with the share that failed.
-    pub(crate) failing_models: Vec<(ModelName, f64)>,
+    pub(crate) placed: Arc<crate::regions::PlacedModels>,
+    /// The recent changes of the configuration, newest first.
+    pub(crate) edits: Vec<Arc<central_core::EpochRecord>>,
     pub(crate) config_problems: crate::config_health::ConfigProblems,
     pub(crate) checks: CheckResults,
 }

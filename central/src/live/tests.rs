@@ -76,21 +76,6 @@ fn a_silent_region_is_unreachable_after_two_seconds_and_its_figures_are_unknown(
 }
 
 #[test]
-fn a_model_that_often_fails_or_has_no_ready_replica_is_a_problem() {
-    let mut mesh = running_mesh();
-    let mut past = History::default();
-    past.add(history::sample(&mesh));
-    mesh.failing_models.clone_from(&past.failures.failing);
-    assert_eq!(problems(&mesh), [(AttentionKind::ModelFailing, "large".to_owned())]);
-    for edge in ["eu-1", "eu-2"] {
-        let mut refused = report(&mesh, edge);
-        refused.pools.values_mut().for_each(|pool| pool.load = Some(PoolLoadReport::default()));
-        mesh.reports.record(&name(edge), &mut refused, mesh.now);
-    }
-    assert_eq!(problems(&mesh)[0], (AttentionKind::ModelDown, "small".to_owned()));
-}
-
-#[test]
 fn a_node_that_has_just_started_blames_nobody_and_shows_no_zero() {
     let mesh = MeshSnapshot { listening: SECOND, has_majority: false, ..silent_mesh() };
     let summary = summarize(&mesh, &LiveFilter::default());
@@ -325,7 +310,8 @@ fn silent_mesh() -> MeshSnapshot {
         edges: EDGES.map(edge).into(),
         reports: EdgeReports::default(),
         listening: SECOND * 60,
-        failing_models: Vec::new(),
+        placed: Arc::default(),
+        edits: Vec::new(),
         config_problems: crate::config_health::ConfigProblems::default(),
         checks: CheckResults::default(),
     }
@@ -369,6 +355,7 @@ fn report(mesh: &MeshSnapshot, edge: &str) -> EdgeObservations {
             PoolObservations { load, ..PoolObservations::default() },
         )]
         .into(),
+        targets: Some(wire::regions::TargetReport::default()).into(),
         traffic: Some(TrafficReport { span_ms: 1_000, rows, is_truncated: false }).into(),
         ..EdgeObservations::default()
     }

@@ -9,6 +9,8 @@ use wire::catalog::policy::discovery::DiscoveredReplicas;
 use wire::regions::EdgeObservations;
 use wire::traffic::TrafficReport;
 
+use super::outcomes::RecentOutcomes;
+
 /// An edge reports each second, and counts as silent after this long.
 const SILENCE: Duration = Duration::from_secs(2);
 /// Traffic reports kept per edge. They cover the longest window, ten seconds.
@@ -16,7 +18,10 @@ const KEPT_REPORTS: usize = 12;
 
 /// The reports of all edges. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct EdgeReports(BTreeMap<Name, Arc<RecentReports>>);
+pub(crate) struct EdgeReports {
+    edges: BTreeMap<Name, Arc<RecentReports>>,
+    pub(crate) outcomes: RecentOutcomes,
+}
 
 /// The reports of one edge.
 #[derive(Debug)]
@@ -30,23 +35,30 @@ pub(crate) struct RecentReports {
 }
 
 impl EdgeReports {
-    /// Stores a report, and takes its traffic out of it.
+    /// Stores a report, and takes its traffic and outcomes out of it.
     pub(crate) fn record(&mut self, edge: &Name, report: &mut EdgeObservations, now: Mono) {
-        let mut traffic = self.0.get(edge).map(|known| known.traffic.clone()).unwrap_or_default();
+        if let Some(targets) = &mut report.targets.0 {
+            for (subject, counts) in std::mem::take(&mut targets.outcomes) {
+                self.outcomes.record(edge, subject, &counts, now);
+            }
+        } else if let Some(traffic) = &report.traffic.0 {
+            self.outcomes.record_traffic(edge, traffic, now);
+        }
+        let mut traffic = self.edges.get(edge).map(|known| known.traffic.clone()).unwrap_or_default();
         traffic.extend(report.traffic.0.take().map(|taken| (now, Arc::new(taken))));
         if traffic.len() > KEPT_REPORTS {
             traffic.pop_front();
         }
-        self.0.insert(edge.clone(), Arc::new(RecentReports { at: now, latest: report.clone(), traffic }));
+        self.edges.insert(edge.clone(), Arc::new(RecentReports { at: now, latest: report.clone(), traffic }));
     }
 
     pub(crate) fn get(&self, edge: &Name) -> Option<&RecentReports> {
-        self.0.get(edge).map(Arc::as_ref)
+        self.edges.get(edge).map(Arc::as_ref)
     }
 
     /// The replicas that the edges that are not silent have found in DNS.
     pub(crate) fn discovered(&self, now: Mono) -> impl Iterator<Item = &DiscoveredReplicas> {
-        self.0
+        self.edges
             .values()
             .filter(move |reports| reports.is_current(now))
             .flat_map(|reports| reports.latest.discovered.iter())
@@ -54,12 +66,13 @@ impl EdgeReports {
 
     /// The number of edges that are not silent.
     pub(crate) fn reporting(&self, now: Mono) -> usize {
-        self.0.values().filter(|reports| reports.is_current(now)).count()
+        self.edges.values().filter(|reports| reports.is_current(now)).count()
     }
 
     /// Removes the silent edges that no longer belong to the mesh.
     pub(crate) fn prune(&mut self, is_running: impl Fn(&Name) -> bool, now: Mono) {
-        self.0.retain(|edge, reports| reports.is_current(now) || is_running(edge));
+        self.outcomes.prune(now);
+        self.edges.retain(|edge, reports| reports.is_current(now) || is_running(edge));
     }
 }
 

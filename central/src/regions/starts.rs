@@ -12,30 +12,37 @@ use super::observations::MeshObservations;
 use crate::api::{PlacedModelRow, PlacementReasonKind as Kind};
 
 pub(super) type StartStates = BTreeMap<ModelName, StartState>;
+pub(crate) type PlacedModels = BTreeMap<ModelName, PlacedModelRow>;
 
 impl MeshObservations {
+    /// Also returns the rows that the states follow from, once every region has had the time to report.
     pub(super) fn start_states(
         &mut self,
         catalog: &Catalog,
         agreed: &RegionsState,
         now: Mono,
         at: WallMs,
-    ) -> StartStates {
+    ) -> (StartStates, PlacedModels) {
         if self.demand.is_empty() {
-            return StartStates::new();
+            return Default::default();
         }
         self.update_fleets(catalog, agreed, now, at);
-        let rows = self.placed_models(catalog, agreed, now, at).into_iter();
+        let rows = self.placed_models(catalog, agreed, now, at);
         let mut states: StartStates = rows
-            .filter_map(|(model, row)| self.start_state(&model, &row).map(|state| (model, state)))
+            .iter()
+            .filter_map(|(model, row)| self.start_state(model, row).map(|state| (model.clone(), state)))
             .collect();
         // A region that reports again counts as down for some more seconds, which a request can wait for.
-        let is_returning =
-            |region| agreed.ids.region(region).is_some_and(|site| agreed.plan.down.contains(site));
-        if self.fleets(catalog, agreed).into_keys().any(is_returning) {
-            states.retain(|_model, state| *state != StartState::NoRegion);
-        }
-        states
+        let mut returning = self.fleets(catalog, agreed);
+        returning.retain(|region, _fleet| {
+            agreed.ids.region(region).is_some_and(|site| agreed.plan.down.contains(site))
+        });
+        states.retain(|model, state| {
+            let profile = catalog.models.get(model).and_then(|model| model.serving.placement.as_ref());
+            *state != StartState::NoRegion
+                || !profile.is_some_and(|profile| returning.keys().any(|region| profile.may_run_in(region)))
+        });
+        (states, if self.knows_regions(agreed, now) { rows } else { PlacedModels::new() })
     }
 
     /// Counts each placed model that awaits its verification as in demand, since no client can ask for it before.
