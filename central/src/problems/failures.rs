@@ -100,3 +100,6 @@ pub(super) fn list(names: impl IntoIterator<Item = impl ToString>) -> String {
         others => format!("{first} and {others} more"),
     }
 }
+
+#[cfg(test)]
+mod tests;

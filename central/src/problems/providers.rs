@@ -110,6 +110,7 @@ fn outage(provider: &Name, models: &[&ModelName], code: Code) -> Finding {
         .requests(format!("provider:{provider}"))
         .depends_on(only.map(Component::Servers).chain([Component::Provider(provider.clone())]))
         .explains(models.map(Component::Model))
+        .explains((code == Code::UpstreamUnreachable).then(|| Component::Provider(provider.clone())))
 }
 
 fn retired(provider: &Name, model: &ModelName, sample: &FailureSample) -> Finding {

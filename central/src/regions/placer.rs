@@ -310,6 +310,29 @@ mod tests {
         }
     }
 
+    #[test]
+    fn requests_wait_for_a_returning_region_only_if_their_model_may_run_there() {
+        for (region, expected) in [("eu", None), ("us", Some(wire::regions::StartState::NoRegion))] {
+            let placement = format!("{{weights_gb: 1, min_replicas: 1, regions: [{region}]}}");
+            let (catalog, mut agreed, edge) =
+                one_region(&format!("models: [{{name: m, serving: {{placement: {placement}}}}}]"));
+            agreed.placement.auto = true;
+            Arc::make_mut(&mut agreed.plan).down.insert(Site::default());
+            let mut survey = MeshObservations::new(Mono::ZERO);
+            let fleet = Some(Fleet { nodes: vec![8], gpu_gb: 80, ..Fleet::default() });
+            let at = WallMs::default();
+            survey.record_digest(
+                &edge,
+                EdgeObservations { fleet, ..EdgeObservations::default() },
+                &agreed.ids,
+                Mono::ZERO,
+            );
+            survey.tick(&catalog, &agreed, Mono::ZERO, at);
+            let (states, _rows) = survey.start_states(&catalog, &agreed, Mono::ZERO, at);
+            assert_eq!(states.get("m").copied(), expected);
+        }
+    }
+
     fn planned_gpus(problem: &PlacementProblem<'_>) -> u64 {
         let counts: Vec<_> = placement::plan(problem).into_iter().map(|model| model.settled).collect();
         problem.cost(&counts).gpus

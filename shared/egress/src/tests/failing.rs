@@ -217,3 +217,31 @@ async fn an_answer_beyond_its_bound_is_given_up() {
     endless.left().await;
     assert!(endless.written() < 200_000);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_connect_error_ends_when_any_model_of_the_upstream_answers() {
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
+    let egress = Egress::new(&net.host(), options());
+    let model: base::ModelName = "rare".parse().unwrap();
+    let origin = "http://127.0.0.1:2".parse().unwrap();
+    egress.install(vec![
+        upstream("a", &fake),
+        Upstream { model: model.clone(), origin, ..upstream("a", &fake) },
+    ]);
+    let body = Bytes::from_static(BODY.as_bytes()).into();
+    assert!(egress.serve(CallHead { model, ..call(false) }, body, None).await.is_err());
+    assert_eq!(egress.connect_errors().len(), 1);
+    tokio::time::advance(Duration::from_secs(1)).await;
+    read(ask(&egress, false).await.unwrap()).await;
+    assert!(egress.connect_errors().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_note_tells_an_exhausted_account_from_a_rate_limit() {
+    for (code, expected) in [("insufficient_quota", true), ("rate_limit_exceeded", false)] {
+        let body = format!(r#"{{"error":{{"message":"check your billing","code":"{code}"}}}}"#);
+        let (exchange, _egress) = first_does(vec![with_status("429 No", "", &body)], false).await;
+        assert_eq!(exchange.unwrap().notes[0].is_account_limit.0, expected);
+    }
+}
