@@ -5,6 +5,7 @@
 //! the rules belong to `crate::live`, which does not import this module.
 
 mod changes;
+mod failures;
 mod finding;
 mod list;
 mod machines;
