@@ -1,0 +1,1 @@
+../regions/internet.py

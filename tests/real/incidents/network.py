@@ -1,0 +1,1 @@
+../regions/network.py
