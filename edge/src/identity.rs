@@ -5,6 +5,7 @@
 //! any key. The plaintext key never leaves [`extract_credential`]. [`verifier`] resolves a JWT to a hash that is looked up
 //! in the same way.
 
+pub(crate) mod client_credential;
 pub(crate) mod peer;
 mod rejections;
 pub(crate) mod verifier;
@@ -14,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use base::{KeyHash, Mono, RegionName, WallMs};
-use edge_core::plan::{ResolvedRoute, RouteTable};
+use edge_core::plan::{ModelCandidate, ResolvedRoute, RouteTable};
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use jwt::TokenErrorKind;
@@ -22,10 +23,11 @@ use percent_encoding::percent_decode_str;
 use ring::digest;
 use wire::catalog::storage::TenantStorage;
 use wire::catalog::{Model, Residency, UNKNOWN_COUNTRY};
+use wire::client_credential::{ClientCredential, ForwardedCredential};
 use wire::responses::Confinement;
 use wire::stored::ObjectOwner;
 
-use crate::ingress::headers::{AZURE_KEY_HEADER, KEY_HEADERS};
+use crate::ingress::headers::{AZURE_KEY_HEADER, GATEWAY_KEY, KEY_HEADERS};
 use crate::ingress::{CertificateRefusal, ClientLocation};
 use crate::snapshot::external::ExternalCaller;
 use crate::snapshot::resolutions::NameResolution;
@@ -102,6 +104,8 @@ pub(crate) struct Caller {
     /// The first name that the call has resolved, which is nearly always its only one.
     resolution: OnceLock<Arc<NameResolution>>,
     residency: Residency,
+    /// The client's own credential for a provider.
+    pub(crate) credential: Option<Arc<ClientCredential>>,
     /// Provider ids in the call that only a grant allows.
     granted_ids: Vec<String>,
     /// Where the stored items in the call may go.
@@ -163,10 +167,17 @@ impl Caller {
             own_view: self.snapshot.own_view(&principal),
             resolution: OnceLock::new(),
             principal: Arc::new(principal),
+            credential: None,
             granted_ids: Vec::new(),
             confinements: Vec::new(),
             ..self.clone()
         }
+    }
+
+    /// The client's own credential, if `model` takes one. The model must have passed the check as a destination.
+    pub(crate) fn credential_at(&self, model: &ModelCandidate) -> Option<Box<ForwardedCredential>> {
+        let provider = model.client_provider.clone()?;
+        Some(Box::new(ForwardedCredential { provider, credential: self.credential.as_deref()?.clone() }))
     }
 
     /// Whether the call's provider ids may be sent to `model`.
@@ -295,12 +306,14 @@ pub(crate) fn identify(
             principal,
             snapshot,
             granted_ids: Vec::new(),
+            credential: None,
             confinements: Vec::new(),
         }),
     }
 }
 
-/// The key or token that a client sent, in a header or in the `key` parameter of `query`.
+/// The key or token that a client sent, in a header or in the `key` parameter of `query`. If [`GATEWAY_KEY`] is
+/// present, only that header counts.
 ///
 /// # Errors
 /// [`AuthError`] if it is missing, malformed or ambiguous.
@@ -308,6 +321,12 @@ pub(crate) fn extract_credential<'a>(
     headers: &HeaderMap,
     query: impl Iterator<Item = &'a str>,
 ) -> Result<Credential, AuthError> {
+    // Comparing a request's few names costs less than hashing this one.
+    if headers.keys().any(|name| name.as_str() == GATEWAY_KEY) {
+        let mut known = None;
+        headers.get_all(GATEWAY_KEY).iter().try_for_each(|key| add_key(&mut known, key.as_bytes()))?;
+        return known.ok_or(AuthError::Missing);
+    }
     let mut known = bearer(headers)?.map(credential).transpose()?;
     let mut has_protocols = false;
     for (name, value) in headers {

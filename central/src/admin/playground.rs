@@ -44,7 +44,7 @@ const MAX_HEADERS: usize = 32;
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
 /// The headers that the relay sets, or that hold credentials.
-const RESERVED_HEADERS: [&str; 10] = [
+const RESERVED_HEADERS: [&str; 11] = [
     "api-key",
     "authorization",
     "content-encoding",
@@ -55,6 +55,7 @@ const RESERVED_HEADERS: [&str; 10] = [
     "transfer-encoding",
     "x-api-key",
     "x-goog-api-key",
+    "x-portolan-api-key",
 ];
 
 /// The beginnings of the names of the response headers that are passed on. No other may act on the console's origin.

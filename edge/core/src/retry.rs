@@ -89,7 +89,11 @@ impl FailedAttempt {
             || (self.reached_upstream
                 && matches!(
                     self.code,
-                    Code::ContextTooLong | Code::BodyTooLarge | Code::Forbidden | Code::NotFound
+                    Code::ContextTooLong
+                        | Code::BodyTooLarge
+                        | Code::Forbidden
+                        | Code::NotFound
+                        | Code::ClientCredentialLimited
                 ))
     }
 

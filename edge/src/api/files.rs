@@ -11,7 +11,7 @@ use wire::stored::StoredOperation;
 use super::EndpointRequest;
 use crate::api::info;
 use crate::api::stored::{self, BatchRequest};
-use crate::identity::Caller;
+use crate::identity::{Caller, client_credential};
 use crate::ingress::{self, PathError, RequestBody, headers};
 use crate::limits::LimitPermits;
 use crate::pipeline::upload::{MultipartForm, body, body_tags, media_type};
@@ -39,6 +39,11 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
     match (endpoint.head.method.as_str(), segments(endpoint).as_slice()) {
         ("POST", []) => {
             media_type::check_json_headers(&endpoint.head.headers)?;
+            if client_credential::read(&endpoint.head.headers, ClientApi::Openai, caller.snapshot()).is_some()
+            {
+                let message = "A batch cannot use your own credential, which the gateway never stores. Send only your key for the gateway, whose budgets then pay.";
+                return Err(Rejection::new(base::Code::Unsupported, message));
+            }
             let mut tags = headers::parse_attribution(&endpoint.head.headers)?.tags;
             let mut attribution = stored::submitter::describe(endpoint, &caller);
             let body = body::read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;

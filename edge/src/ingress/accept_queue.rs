@@ -14,7 +14,7 @@ use egress::CpuGate;
 use runtime::{Host, Lock, StopToken};
 use tokio::sync::{Notify, oneshot};
 
-use super::headers::{AZURE_KEY_HEADER, KEY_HEADERS};
+use super::headers::{AZURE_KEY_HEADER, GATEWAY_KEY, KEY_HEADERS};
 
 /// A listener starts a batch at least this often. One with fewer connections, such as that of health checks, never waits.
 const MAX_BATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,7 +44,7 @@ impl ClientId {
             let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
             if KEY_HEADERS
                 .iter()
-                .chain(&["authorization", AZURE_KEY_HEADER])
+                .chain(&["authorization", AZURE_KEY_HEADER, GATEWAY_KEY])
                 .any(|key| name.eq_ignore_ascii_case(key.as_bytes()))
             {
                 line.hash(&mut hasher);

@@ -583,6 +583,7 @@ pub(crate) fn outbound(
         keys: base::Since::default(),
         shortened: base::Since::default(),
         may_retain: arrival.allows_retention(caller, body.size()).into(),
+        credential: caller.credential_at(&attempt.candidate).into(),
         purpose: engine::purpose(arrival.target.verb).into(),
     };
     let outbound = OutboundCall { head, body, losses, translation };

@@ -55,6 +55,12 @@ pub(crate) enum Denial {
     UnpromptedSession,
     #[error("the request has a `{}` tool, which providers may not run for this tenant", .0.as_str())]
     ProviderTool(ProviderTool),
+    #[error(
+        "takes a client's own credential, which goes only to the first such provider among the requested name's targets"
+    )]
+    OtherClientProvider,
+    #[error("needs the client's own credential")]
+    NoClientCredential,
 }
 
 /// The caller whose data is to be sent, and what is known of its request.
@@ -139,7 +145,21 @@ impl Sender<'_> {
         if !self.caller.principal().is_internal && model.model.dialect != Dialect::Mcp {
             self.check_content(model, role)?;
         }
+        if let Some(provider) = &model.client_provider {
+            let is_recipient = role != ModelRole::Shadow && self.client_provider() == Some(provider);
+            require(is_recipient, Denial::OtherClientProvider)?;
+            let is_listing = matches!(self.scenario, Scenario::Any);
+            require(is_listing || self.caller.credential.is_some(), Denial::NoClientCredential)?;
+        }
         Ok(Destination { model, baseline })
+    }
+
+    /// The only provider that may get the client's own credential. A request does not say whose credential it has, so
+    /// this must not depend on health, budgets or a strategy.
+    pub(crate) fn client_provider(&self) -> Option<&Name> {
+        let routes =
+            self.caller.find_route(self.name).into_iter().chain(self.call.and_then(ParsedCall::rule_route));
+        routes.flat_map(|route| route.candidates()).find_map(|model| model.client_provider.as_ref())
     }
 
     /// Tests the lists and the rule that a model in this role must be within.
@@ -281,6 +301,8 @@ impl Denial {
             Self::Wrapped => (10, "route_policy"),
             Self::UnguardedSession | Self::UnpromptedSession => (11, "session_policy"),
             Self::ProviderTool(_) => (12, "provider_tools"),
+            Self::OtherClientProvider => (13, "client_credential"),
+            Self::NoClientCredential => (14, "client_credential"),
         }
     }
 }

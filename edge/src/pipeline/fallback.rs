@@ -44,7 +44,10 @@ pub(crate) async fn fall_back(
     let slot = slot.as_deref();
     // An upstream's 403 may be the fault of its key.
     if code.elsewhere() == Elsewhere::No
-        && !matches!(code, Code::QueueFull | Code::DeadlineExceeded | Code::Forbidden)
+        && !matches!(
+            code,
+            Code::QueueFull | Code::DeadlineExceeded | Code::Forbidden | Code::ClientCredentialLimited
+        )
     {
         return Err(rejection.into());
     }

@@ -147,6 +147,7 @@ fn resolve(edge: &Edge, request: &mut CallRequest, method: &Method) -> Result<Li
     let upstream = match sender.check(&priced, Approach::new(named, ModelRole::Target, &priced)) {
         Ok(upstream) => upstream,
         Err(Denial::Residency) => return Err(RouteError::OutsideResidency(caller.residency().clone()).into()),
+        Err(Denial::NoClientCredential) => return Err(RouteError::NoClientCredential.into()),
         Err(denial) => return Err(forbidden(&denial.to_string())),
     };
     let payers = destination::payers(caller, &arrival.attribution, std::iter::once(upstream));
@@ -173,7 +174,7 @@ async fn dispatch(
     body: Bytes,
     state: &mut CallState,
 ) -> Result<StartedResponse, Rejection> {
-    let (ListedRequest { line, keys, route, .. }, open) = (listed, state.view().ok_or_else(no_route)?);
+    let (ListedRequest { name, line, keys, route, .. }, open) = (listed, state.view().ok_or_else(no_route)?);
     let principal = open.caller.principal();
     let arrival = &open.arrival;
     let sender = McpSender {
@@ -190,12 +191,14 @@ async fn dispatch(
     let started = arrival.started;
     let runs_once = line.method != "GET";
     let may_retain = Since(arrival.allows_retention(&open.caller, body.len() as u64));
+    let credential = open.caller.routes().model(name).and_then(|model| open.caller.credential_at(model));
     let head = |attempt: &TargetAttempt, elapsed: Duration, queue_timeout: Duration| {
         let mut head = CallHead {
             operation: Operation::Passthrough,
             headers: headers.clone(),
             keys: Since(keys.clone()),
             may_retain,
+            credential: Since(credential.clone()),
             purpose: Since(CallPurpose::Passthrough(Only(Box::new(line.clone())))),
             ..sender.head(attempt, attempt.candidate.model.timeouts, elapsed, queue_timeout)?
         };

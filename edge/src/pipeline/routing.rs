@@ -75,6 +75,8 @@ pub(crate) enum RouteError {
     NoTaggedReplica,
     #[error("providers may not run `{}` tools for the caller", .0.as_str())]
     ProviderTool(ProviderTool),
+    #[error("the model needs the client's own credential")]
+    NoClientCredential,
     /// The name is invalid, or no candidate is live or allowed. Holds the code and the message for the client.
     #[error("{1}")]
     Refused(Code, String),
@@ -112,6 +114,7 @@ impl RouteError {
             | Self::Forbidden
             | Self::Refused(..)
             | Self::NoTaggedReplica
+            | Self::NoClientCredential
             | Self::ProviderTool(_)
             | Self::Rule(..)
             | Self::ContextTooLong { .. }
@@ -216,6 +219,14 @@ pub(crate) fn first_model(context: &RoutingContext<'_>) -> Result<Arc<ModelCandi
 fn resolve<'a>(context: &RoutingContext<'a>) -> Result<Cow<'a, Arc<ResolvedRoute>>, RouteError> {
     let RoutingContext { caller, call, .. } = *context;
     let resolved_route = destination::find_name(caller, call.model())?;
+
+    if context.arrival.background.is_some()
+        && caller.credential.is_some()
+        && context.sender().client_provider().is_some()
+    {
+        let message = "A background response cannot use your own credential, which the gateway never stores. Send the request without `background`.";
+        return Err(RouteError::Refused(Code::Unsupported, message.to_owned()));
+    }
 
     // The route's rule, which was selected when the body was read.
     rules::check(call)?;

@@ -168,9 +168,14 @@ impl Edge {
     /// Finds the caller of a call. A failure is reported.
     pub(crate) fn authenticate_call(&self, arrival: Box<Arrival>) -> Result<CallRequest, Rejection> {
         let given = arrival.origin.caller().cloned();
-        let caller = given
+        let mut caller = given
             .map_or_else(|| self.authenticate_at(arrival.started, arrival.key, &arrival.connection), Ok)
             .map_err(|unknown| self.reporter.reject_anonymous(&arrival, unknown.into()))?;
+        if arrival.has_options && arrival.origin.caller().is_none() {
+            let api = arrival.target.form.api;
+            caller.credential =
+                identity::client_credential::read(&arrival.headers, api, caller.snapshot()).map(Arc::new);
+        }
         let details = RequestDetails { identified: Some(self.host.now()), ..RequestDetails::default() };
         Ok(CallRequest { arrival, caller, details })
     }

@@ -138,18 +138,26 @@ impl PayingBudget {
 }
 
 /// All budgets that pay for a call of `principal` that one of `candidates` serves. A canary comes with its baseline.
+/// No budget pays for a model that takes the client's own credential.
 pub(crate) fn payers<'a>(
     principal: &Principal,
     attribution: &Attribution,
-    candidates: impl Iterator<Item = (&'a ModelCandidate, Option<&'a ModelCandidate>)>,
+    mut candidates: impl Iterator<Item = (&'a ModelCandidate, Option<&'a ModelCandidate>)> + Clone,
     of_models: &ModelBudgets,
 ) -> Vec<PayingBudget> {
     let of_scenario = attribution.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
     let of_caller = principal.budgets.iter().chain(of_scenario.into_iter().flatten());
+    let paid = candidates.clone().filter(|(model, _baseline)| model.client_provider.is_none());
+    let is_all_paid = candidates.all(|(model, _baseline)| model.client_provider.is_none());
+    let only: Option<Vec<_>> =
+        (!is_all_paid).then(|| paid.clone().map(|(model, _baseline)| model.index).collect());
+    if only.as_ref().is_some_and(Vec::is_empty) {
+        return Vec::new();
+    }
     let mut payers: Vec<PayingBudget> =
-        of_caller.map(|budget| PayingBudget::new(budget, attribution.user, None)).collect();
+        of_caller.map(|budget| PayingBudget::new(budget, attribution.user, only.clone())).collect();
     let caller_count = payers.len();
-    for (candidate, baseline) in candidates {
+    for (candidate, baseline) in paid {
         for budget in of_models.of(candidate, baseline, principal) {
             let known = payers.iter_mut().skip(caller_count).find(|payer| payer.id() == budget.id);
             match known.and_then(|payer| payer.models.as_mut()) {

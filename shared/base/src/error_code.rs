@@ -313,6 +313,16 @@ codes! {
     ///
     /// Send the request without that directive.
     NotCached = "not_cached", 504, Caller, No;
+    /// The model needs the [client's own credential](../guides/client-credentials.md). The request has none, or the
+    /// provider rejected it.
+    ///
+    /// Send the gateway's key in `x-portolan-api-key`, and a valid credential of the provider in the usual header.
+    InvalidClientCredential = "invalid_client_credential", 401, Caller, No;
+    /// The provider is rate limiting the [client's own credential](../guides/client-credentials.md), and no other
+    /// target of the route could serve the request.
+    ///
+    /// Wait for `Retry-After`, or raise the limits of your account at the provider.
+    ClientCredentialLimited = "client_credential_limited", 429, Caller, No;
 }
 
 #[cfg(test)]

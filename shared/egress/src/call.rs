@@ -32,7 +32,7 @@ use crate::call::events::UpstreamEvents;
 use crate::call::opaque::OpaqueStream;
 use crate::call::source::{AttemptTimeouts, BodySource, BodySourceParts, DeadlineTimer};
 use crate::capture::ExchangeRecorder;
-use crate::credential::{AccessTokenError, RequestAuth};
+use crate::credential::{AccessTokenError, RequestAuth, client};
 use crate::forward::errors::{error_message, fault_message};
 use crate::pool::EgressState;
 use crate::pool::instance::InstancePermit;
@@ -390,6 +390,9 @@ impl UpstreamAttempt<'_> {
         }
         if let Some(metadata) = self.binary_metadata(&parts.headers) {
             headers.insert(dialect::openai::extension::METADATA_HEADER, metadata.clone());
+        }
+        if self.call.credential.is_some() {
+            client::copy_quota_headers(&parts.headers, &mut headers);
         }
         if self.call.is_verification() {
             verification::add_announced_limits(&parts.headers, &mut headers, self.shared.host.wall());

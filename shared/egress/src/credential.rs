@@ -1,5 +1,6 @@
 //! Upstream credentials and how they are applied to requests. Secrets never appear in logs or in responses to clients.
 
+pub(crate) mod client;
 mod identity;
 mod token;
 mod user;
@@ -132,6 +133,7 @@ impl RequestAuth {
     pub(crate) fn header(&self, dialect: Dialect) -> Option<(&str, String)> {
         let (name, prefix) = match &self.credential.0.auth {
             Auth::Query { .. }
+            | Auth::Client(_)
             | Auth::Hmac(_)
             | Auth::Sigv4(_)
             | Auth::Identity(base::Only(CloudIdentity::Aws(_))) => return None,

@@ -25,7 +25,9 @@ pub fn provider_upstreams(
             return Vec::new();
         }
     };
-    let keys = keys(provider, secret);
+    // A credential without a secret marks the upstreams that take their clients' own.
+    let credential = provider.auth.is_client().then(|| Credential::new(provider.auth.clone(), ""));
+    let keys = if credential.is_some() { Vec::new() } else { keys(provider, secret) };
     let served = catalog.models.values().filter(|model| model.provider.as_ref() == Some(&provider.name));
     served
         .map(|model| Upstream {
@@ -44,7 +46,7 @@ pub fn provider_upstreams(
             upstream_model: model.upstream_name().to_owned(),
             origin: origin.clone(),
             keys: keys.clone(),
-            credential: None,
+            credential: credential.clone(),
             limits: UpstreamLimits::default(),
             region: provider.region.clone(),
             // A health check would cost money that no budget covers.

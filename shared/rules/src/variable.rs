@@ -133,7 +133,8 @@ pub enum MapVariable {
 pub(crate) const BODY: &str = "request.body";
 
 /// Headers and query parameters that carry credentials. A condition on one would let its result reveal the secret.
-const SECRET_HEADERS: [&str; 7] = [
+const SECRET_HEADERS: [&str; 8] = [
+    "x-portolan-api-key",
     "authorization",
     "proxy-authorization",
     "cookie",

@@ -85,6 +85,8 @@ pub struct CallHead {
     pub keys: Since<3, KeyChoice>,
     /// Whether the request allows a distant node to keep its body for references. Its tenant must allow that too.
     pub may_retain: Since<3, bool>,
+    /// Set if the provider is called with the client's own credential.
+    pub credential: Since<4, Option<Box<crate::client_credential::ForwardedCredential>>>,
 }
 
 /// The keys of a provider that suit a call. Unknown names are ignored.

@@ -11,6 +11,7 @@ pub mod calendar;
 pub mod call;
 pub mod capture;
 pub mod catalog;
+pub mod client_credential;
 pub mod clock;
 pub mod codec;
 pub mod control;

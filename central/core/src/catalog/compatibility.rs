@@ -23,6 +23,7 @@ pub(super) fn problems(model: &Model, provider: Option<&Provider>) -> Vec<FieldP
         })
         .collect();
     problems.extend(violated(model_rules(model)).chain(violated(mapping_rules(model, provider))));
+    problems.extend(violated(client_credential_rules(model, provider)));
     problems.extend(violated(registration_rules(model)));
     problems.extend(super::inference::problems(model));
     for (at, replica) in model.replicas.iter().enumerate() {
@@ -110,6 +111,25 @@ fn registration_rules(model: &Model) -> [Rule; 2] {
             registers && model.name.is_pattern(),
             "registration",
             "needs a model with a full name, which the probe requests; leave it out of a wildcard",
+        ),
+    ]
+}
+
+fn client_credential_rules(model: &Model, provider: Option<&Provider>) -> [Rule; 2] {
+    let applies = provider.is_some_and(|of| of.auth.is_client());
+    let has_servers = !model.replicas.is_empty()
+        || model.serving.placement.is_some()
+        || model.policy.registration.is_some();
+    [
+        (
+            applies && has_servers,
+            "provider",
+            "takes clients' own credentials, so no budget would pay for the model's replicas; put those in a separate model",
+        ),
+        (
+            applies && model.dialect == Dialect::Mcp,
+            "provider",
+            "has `auth.scheme: client`, which does not apply to MCP servers; use `mcp.forward`",
         ),
     ]
 }

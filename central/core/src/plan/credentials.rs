@@ -54,8 +54,9 @@ pub(super) fn missing_default_keys(
     let problem_for = |provider: &Provider| {
         let of = CredentialId::of_provider(provider.name.clone(), DEFAULT_KEY.parse().ok()?);
         let mut versions = current.providers.get(&provider.name).into_iter().chain([provider]);
-        let has_scheme = |version: &Provider| version.auth != Auth::Dialect && !version.auth.is_identity();
-        let needs_one = !provider.auth.is_identity() && (sealed(&of) || versions.any(has_scheme));
+        let has_scheme =
+            |version: &Provider| version.auth != Auth::Dialect && version.auth.takes_credential();
+        let needs_one = provider.auth.takes_credential() && (sealed(&of) || versions.any(has_scheme));
         (provider.keys.is_empty() && needs_one && !usable(&of)).then(|| CatalogProblem {
             object: wire::catalog::ObjectId::Provider(provider.name.clone()),
             field: "credential".to_owned(),

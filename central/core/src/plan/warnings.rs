@@ -221,6 +221,9 @@ pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
 fn refusal_reason(model: &Model, unit: Unit, next: &Catalog) -> Option<&'static str> {
     // The known models of a wildcard have their own prices and bounds.
     let provider = model.provider.as_ref().and_then(|name| next.providers.get(name));
+    if provider.is_some_and(|of| of.auth.is_client()) {
+        return None;
+    }
     if model.price.is_none()
         && (model.has_prices() || provider.is_some_and(|of| model.estimated_price(of).is_some()))
     {

@@ -28,6 +28,7 @@ enum AuthSchemeName {
     AwsIdentity,
     GoogleIdentity,
     AzureIdentity,
+    Client,
 }
 
 /// The fields that one scheme or another takes.
@@ -55,10 +56,11 @@ const AZURE_SCOPE: &str = "https://cognitiveservices.azure.com/.default";
 pub(super) const SHAPE: Shape = Defined(
     "auth",
     &Object(fields! {
-        /// Selects the other fields. The three cloud identities take no `credential` or `keys`. Default: required.
+        /// Selects the other fields. With `client`, each client sends its own credential. That and the three cloud
+        /// identities take no `credential` or `keys`. Default: required.
         "scheme": OneOf(&[
             "bearer", "header", "query", "oauth2", "jwt", "sigv4", "hmac", "aws_identity", "google_identity",
-            "azure_identity"
+            "azure_identity", "client"
         ]);
         /// Required for `header` and `query`: the header or query parameter that carries the credential.
         "name": TEXT;
@@ -110,6 +112,7 @@ fn auth(fields: &mut FieldReader<'_, '_>) -> Option<Auth> {
 fn settings_of(fields: &mut FieldReader<'_, '_>, scheme: &AuthSchemeName) -> Option<Auth> {
     Some(match scheme {
         AuthSchemeName::Bearer => Auth::Bearer,
+        AuthSchemeName::Client => Auth::Client(base::Only(())),
         AuthSchemeName::Header => {
             let name = fields.required("name", header_name);
             let prefix = fields.or("prefix", fixed_header_value, String::new());
@@ -188,6 +191,7 @@ pub(super) fn to_json(auth: &Auth) -> Json {
     let (scheme, mut exported) = match auth {
         Auth::Dialect => return Json::Null,
         Auth::Bearer => ("bearer", json!({})),
+        Auth::Client(_) => ("client", json!({})),
         Auth::Header { name, prefix } => ("header", json!({"name": name, "prefix": public_json(prefix)})),
         Auth::Query { name } => ("query", json!({"name": name})),
         Auth::Oauth2(scheme) => ("oauth2", json!(scheme)),

@@ -21,7 +21,8 @@ use crate::tool_approvals::{MAX_TOOLS, check_tool_name};
 const MAX_FORWARDED: usize = 16;
 
 /// The headers in which a client sends its key or token for the gateway.
-const CLIENT_CREDENTIALS: [&str; 7] = [
+const CLIENT_CREDENTIALS: [&str; 8] = [
+    "x-portolan-api-key",
     "authorization",
     "proxy-authorization",
     "x-api-key",

@@ -99,6 +99,12 @@ fn account(
         fields.invalid("keys", "do not apply to a cloud identity; leave them out, and set rates in `limits`");
         return None;
     }
+    let has_limits = limits.as_ref().is_some_and(|limits| !limits.is_empty());
+    if (has_keys || has_limits) && auth.is_some_and(Auth::is_client) {
+        let field = if has_keys { "keys" } else { "limits" };
+        fields.invalid(field, "do not apply, because each client has its own account; leave them out");
+        return None;
+    }
     file.budgets.extend(limits?);
     let (keys, secrets): (Vec<_>, Vec<_>) = named?.into_iter().unzip();
     let named = keys.iter().map(|key| key.name.clone()).zip(secrets);
@@ -148,7 +154,8 @@ pub(super) fn credential(
     auth: Option<&Auth>,
 ) -> Option<Option<FieldSecret>> {
     let secret = secrets.read(fields, "credential")?;
-    let checked = auth.zip(secret.as_ref()).filter(|(auth, secret)| secret.is_known || auth.is_identity());
+    let checked =
+        auth.zip(secret.as_ref()).filter(|(auth, secret)| secret.is_known || !auth.takes_credential());
     if let Some(Err(bad)) = checked.map(|(auth, secret)| signing::check(auth, &secret.text)) {
         fields.invalid("credential", bad.to_string());
         return None;

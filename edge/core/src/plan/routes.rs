@@ -50,6 +50,8 @@ pub struct ModelCandidate {
     pub relayed: bool,
     /// The region where the provider processes calls, if known.
     pub provider_region: Option<RegionName>,
+    /// The provider, if clients call it with their own credentials. No budget pays for the model then.
+    pub client_provider: Option<base::Name>,
     /// Whether the model is in a scored group, so that the outcomes of its attempts must be recorded.
     pub is_scored: bool,
     /// Whether a strategy needs the model's latency or its number of outstanding calls.
@@ -165,6 +167,7 @@ impl ModelCandidate {
             regions,
             relayed,
             provider_region,
+            client_provider: provider.filter(|of| of.auth.is_client()).map(|of| of.name.clone()),
             is_scored,
             is_measured,
             other_apis,

@@ -62,6 +62,9 @@ impl CallProblem {
         let fix = match self.code {
             Code::UpstreamAuth if self.is_sent => return Verdict::skipped("the credential was rejected"),
             Code::UpstreamAuth => CREDENTIAL_FIX,
+            Code::InvalidClientCredential => {
+                return Verdict::skipped("only clients have a credential for the provider");
+            }
             Code::UnboundedCost => return Verdict::skipped("the cost of a call has no bound"),
             Code::Forbidden => "give the account access to this model, or correct `upstream_model`",
             Code::UpstreamInvalid => "check that `dialect` and the URL are those of the upstream's API",

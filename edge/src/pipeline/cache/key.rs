@@ -116,6 +116,10 @@ impl KeyInputs<'_> {
         if let Some(rule) = self.call.applied_rule().filter(|rule| !rule.target_parameters.is_empty()) {
             hasher.add_value(&rule.target_parameters.0)?;
         }
+        // Only the provider can tell whether a client's credential is valid, and what its account may see.
+        if let Some(credential) = self.caller.credential.as_deref() {
+            hasher.add_value(credential)?;
+        }
         hasher.add(&policy_digest(self.policy));
         Some(hasher)
     }

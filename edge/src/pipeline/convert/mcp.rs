@@ -122,6 +122,7 @@ impl McpSender {
             batch: Since::default(),
             shortened: Since::default(),
             may_retain: Since::default(),
+            credential: Since::default(),
         })
     }
 }

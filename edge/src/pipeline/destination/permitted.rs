@@ -48,7 +48,7 @@ impl<'a> Destination<'a> {
 pub(crate) fn payers<'a>(
     caller: &Caller,
     attribution: &Attribution,
-    destinations: impl Iterator<Item = Destination<'a>>,
+    destinations: impl Iterator<Item = Destination<'a>> + Clone,
 ) -> Vec<PayingBudget> {
     let models = destinations
         .map(|one| (one.model.as_ref(), one.baseline.filter(|_| !base::mutant!(CanaryOutsideBudget))));

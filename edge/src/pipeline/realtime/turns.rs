@@ -134,13 +134,14 @@ impl RealtimeRelay {
     fn authorize(&mut self, is_due: bool) -> Result<(), Rejection> {
         let Self { edge, policy, call, state, .. } = self;
         let Some(arrival) = state.view().map(|open| &open.arrival) else { return Ok(()) };
-        let caller = edge.authenticate(
+        let mut caller = edge.authenticate(
             edge.token_verifier.confirm(arrival.key, arrival.token.as_ref()),
             &arrival.connection,
         )?;
         if !is_due && Arc::ptr_eq(caller.snapshot(), policy.caller.snapshot()) {
             return Ok(());
         }
+        caller.credential.clone_from(&policy.caller.credential);
         let now = caller.principal();
         let before = policy.caller.principal();
         if now.tenant_id != before.tenant_id {

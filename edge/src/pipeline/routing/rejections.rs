@@ -54,6 +54,11 @@ impl RouteError {
                 "A system prompt applies to this key, and it cannot be added to a realtime session. Ask your operator to move the prompt to the routes for chat.",
             ),
             Denial::ProviderTool(tool) => Self::ProviderTool(tool),
+            Denial::OtherClientProvider => refused(
+                Code::Forbidden,
+                "This name leads to a provider that your own credential may not be meant for. Request that provider's model by its own name.",
+            ),
+            Denial::NoClientCredential => Self::NoClientCredential,
         }
     }
 }
@@ -119,6 +124,10 @@ impl From<RouteError> for Rejection {
                     tool.as_str()
                 ),
             ).with_param("tools"),
+            RouteError::NoClientCredential => Self::new(
+                Code::InvalidClientCredential,
+                "This model needs your own credential for its provider. Send that as the API key, and your key for the gateway in the header `x-portolan-api-key`. Batches cannot use this model.",
+            ),
             RouteError::NoTaggedReplica => Self::new(
                 Code::NoTarget,
                 "No server for this model has the tags that a routing rule requires. Retry later, or ask the operator.",

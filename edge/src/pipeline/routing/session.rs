@@ -81,6 +81,7 @@ impl SessionUpstream {
     fn serves(&self, other: &ModelCandidate) -> bool {
         let TargetAttempt { candidate, path } = &self.attempt;
         candidate.served_name() == other.served_name()
+            && candidate.client_provider == other.client_provider
             && (!path.is_provider() || candidate.model.provider == other.model.provider)
     }
 

@@ -116,6 +116,7 @@ impl ModelStandings {
         let now = self.host.now();
         let is_relayed = matches!(path, UpstreamPath::Central(_)) && model.replicas.is_empty();
         self.update(&candidate, |standing| match failed.map(|failed| &failed.failure) {
+            Some(failure) if is_refusal(failure) && candidate.client_provider.is_some() => {}
             Some(failure) if is_refusal(failure) => standing.record_refusal(tenant, now),
             Some(failure) if failure.code.elsewhere() == Elsewhere::Yes => {
                 standing.failed_until = now + FAILED_FOR;

@@ -90,7 +90,10 @@ impl CallRoute {
     /// Releases the substitutes for the kind of a failure.
     pub(crate) const fn release_substitutes(&mut self, failed: &FailedAttempt) {
         self.gate.meet(match failed.code {
-            Code::UpstreamRateLimited | Code::RateLimited | Code::QueueFull => SubstituteWhen::Limited,
+            Code::ClientCredentialLimited
+            | Code::UpstreamRateLimited
+            | Code::RateLimited
+            | Code::QueueFull => SubstituteWhen::Limited,
             Code::ModelOverloaded if !failed.reached_upstream => SubstituteWhen::Limited,
             _other => SubstituteWhen::Failing,
         });

@@ -67,6 +67,10 @@ impl OpenCall {
     }
 
     pub(super) fn fail_rollout_attempt(&mut self, code: Code) {
+        // A client's own account says nothing about either model.
+        if matches!(code, Code::InvalidClientCredential | Code::ClientCredentialLimited) {
+            self.rollout = None;
+        }
         // A call that runs out of time was waiting, like one whose client leaves.
         if let Some(probe) =
             self.rollout.as_mut().filter(|_| !matches!(code, Code::DeadlineExceeded | Code::CallerGone))

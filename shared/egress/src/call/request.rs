@@ -8,7 +8,7 @@ use wire::call::CallHead;
 use wire::catalog::{BalancePolicy, Operation, Transport};
 
 use crate::call::{api, headers, mcp};
-use crate::credential::RequestAuth;
+use crate::credential::{RequestAuth, client};
 use crate::pool::instance::UpstreamInstance;
 
 /// The room for the headers that the gateway and hyper add.
@@ -45,6 +45,9 @@ pub(crate) fn build(
     match call.mcp() {
         Some(message) => mcp::add_headers(message, headers)?,
         None => copy_client_headers(call, headers),
+    }
+    if let Some(sent) = &call.credential.0 {
+        client::add_account_headers(&sent.credential, headers)?;
     }
     headers::add_request_id(call.request, headers);
     if call.passthrough().is_none() && !headers.contains_key(CONTENT_TYPE) {

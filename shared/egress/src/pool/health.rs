@@ -452,6 +452,7 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
         may_retain: base::Since::default(),
+        credential: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

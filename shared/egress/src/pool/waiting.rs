@@ -63,6 +63,7 @@ impl<'a> SlotRequest<'a> {
             && spec.policy.has_tags(&call.replica_tags)
             && !(spec.policy.standby && call.purpose.0 == CallPurpose::Shadow)
             && call.residency.allows(&spec.region)
+            && crate::credential::client::matches_upstream(call, spec)
             && !self.tried.contains(instance)
             && !matches!(&call.purpose.0, CallPurpose::Continuation(failed) if failed.contains(&spec.name))
             && !matches!(call.mcp(), Some(McpCall { owner: Some(SessionOwner::Replica(only)), .. }) if *only != spec.name)

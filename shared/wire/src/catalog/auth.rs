@@ -31,9 +31,23 @@ pub enum Auth {
     Jwt(Jwt),
     /// The identity that a cloud gives the calling node. There is no stored credential.
     Identity(base::Only<2, CloudIdentity>),
+    /// Each client sends its own credential, and pays the provider itself. There is no stored credential.
+    Client(base::Only<4, ()>),
 }
 
 impl Auth {
+    /// Whether each client sends its own credential.
+    #[must_use]
+    pub const fn is_client(&self) -> bool {
+        matches!(self, Self::Client(_))
+    }
+
+    /// Whether the mesh can store a credential for this scheme.
+    #[must_use]
+    pub const fn takes_credential(&self) -> bool {
+        !self.is_identity() && !self.is_client()
+    }
+
     /// Whether the calling node obtains the credential from its cloud.
     #[must_use]
     pub const fn is_identity(&self) -> bool {

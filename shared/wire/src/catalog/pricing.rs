@@ -32,6 +32,9 @@ pub const GUARDED_FIELDS: [&str; 13] = [
     "hosted_tools",
 ];
 
+/// The guarded fields that only raise the price, and so pass by default if the client pays the provider itself.
+const COST_ONLY_FIELDS: [&str; 5] = ["service_tier", "speed", "web_search", "code_execution", "hosted_tools"];
+
 /// Prices that apply to each model of a provider unless the model's price gives its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefaultPrices {
@@ -88,6 +91,7 @@ impl UnpricedPolicy {
 
 impl Model {
     /// Takes over the provider's default prices, its policy for unpriced fields, and a service tier that it sets or removes.
+    /// A model that clients call with their own credentials is free.
     pub fn inherit_pricing(&mut self, provider: &Provider) {
         self.request.unpriced.0 = self.request.unpriced.merged_over(&provider.request.unpriced);
         for (name, value) in TIER_FIELDS.iter().filter_map(|name| provider.request.set.get_key_value(*name)) {
@@ -95,6 +99,13 @@ impl Model {
         }
         let removed = provider.request.remove.iter().filter(|name| TIER_FIELDS.contains(&name.as_str()));
         self.request.remove.extend(removed.cloned());
+        if provider.auth.is_client() {
+            self.price = Some(Price::flat(base::Rates::default()));
+            if self.request.unpriced.action.is_none() {
+                self.request.unpriced.0.allowed.extend(COST_ONLY_FIELDS.map(str::to_owned));
+            }
+            return;
+        }
         // The price of a model whose tier the operator sets is already that of this tier.
         let is_set = TIER_FIELDS.iter().any(|name| self.request.set.contains_key(*name));
         let defaults = &provider.default_prices;

@@ -594,6 +594,7 @@ fn call_head() -> CallHead {
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
         may_retain: base::Since::default(),
+        credential: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

@@ -22,6 +22,7 @@ impl ModelCandidate {
     /// A copy whose only price is `call` for each call.
     #[must_use]
     pub fn priced_per_call(&self, call: NanoUsd) -> Arc<Self> {
+        let call = if self.client_provider.is_some() { NanoUsd(0) } else { call };
         let version = PriceVersion { rates: Rates { call, ..Rates::default() }, ..PriceVersion::default() };
         let mut copy = self.clone();
         copy.model.price = Some(Price { versions: vec![version] });

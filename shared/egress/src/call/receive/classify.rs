@@ -11,6 +11,7 @@ use wire::catalog::errors::ErrorMeaning;
 
 use crate::Upstream;
 use crate::call::UpstreamAttempt;
+use crate::credential::client;
 
 impl UpstreamAttempt<'_> {
     /// Classifies `error`, which came with `status` and a request to `wait`.
@@ -25,10 +26,11 @@ impl UpstreamAttempt<'_> {
         let request: Option<Vec<&[u8]>> = self.body.as_bytes().map(|body| headers.chain([&**body]).collect());
         let meaning = error.meaning(status, &upstream.profile.errors, request.as_deref());
         let is_missing = meaning.map_or(status == 404, |meaning| meaning == ErrorMeaning::ModelMissing);
-        if is_missing && self.call.wildcard_match.is_some() {
-            // The caller chose the name. Another key or replica may still know it.
+        let is_clients = self.call.credential.is_some();
+        if is_missing && (is_clients || self.call.wildcard_match.is_some()) {
+            // The caller chose the name or the account. Another key or replica may still know it.
             let code = Code::ModelNotFound;
-            let health = HealthSignal::ModelMissing;
+            let health = if is_clients { HealthSignal::Unknown } else { HealthSignal::ModelMissing };
             return FailureVerdict { code, health, elsewhere: Elsewhere::Yes };
         }
         // The client chose the path, and an engine has only those that suit its model.
@@ -41,6 +43,9 @@ impl UpstreamAttempt<'_> {
         }
         let verdict = classify_status(status, meaning, wait)
             .unwrap_or_else(|| classify_fault(UpstreamFault::Malformed));
+        if is_clients {
+            return client::blame_client(verdict);
+        }
         // The gateway chooses a replica's path and method too, so it cannot serve the model there.
         if meaning.is_none() && matches!(status, 404 | 405) && upstream.basic_check.is_some() {
             return FailureVerdict { health: HealthSignal::ModelMissing, ..verdict };

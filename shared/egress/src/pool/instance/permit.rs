@@ -12,6 +12,7 @@ use upstream::{
 use wire::call::ServeAt;
 
 use super::{UpstreamInstance, jitter};
+use crate::credential::client;
 use crate::pool::EgressState;
 use crate::pool::provider::KeyPermit;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
@@ -28,6 +29,7 @@ pub(crate) struct InstancePermit {
     /// `None` if the call is exempt from the instance's limits.
     ticket: Option<InstanceTicket>,
     key: Option<KeyPermit>,
+    client_credential: Option<Credential>,
     /// Set if other nodes share the limits of the instance or the key.
     share: Option<Box<SharePermit>>,
     health: HealthSignal,
@@ -104,6 +106,7 @@ impl InstancePermit {
             shared,
             ticket,
             key,
+            client_credential: client::of_call(request.call),
             share,
             health: HealthSignal::Unknown,
             replica_ticket: Some(replica_ticket),
@@ -292,9 +295,13 @@ impl InstancePermit {
         self.key.as_ref().map(KeyPermit::name)
     }
 
-    /// The credential to authenticate with: the key's, or else the replica's.
+    /// The credential to authenticate with: the key's, the client's, or else the replica's.
     pub(crate) fn credential(&self) -> Option<&Credential> {
-        self.key.as_ref().map(KeyPermit::credential).or(self.instance.spec.credential.as_ref())
+        self.key.as_ref().map(KeyPermit::credential).or(self.client_credential.as_ref()).or(self
+            .instance
+            .spec
+            .credential
+            .as_ref())
     }
 
     /// Records that the response started. This counts as a success for the circuit breaker.

@@ -7,6 +7,7 @@ use wire::call::ServeAt;
 
 use super::InstancePermit;
 use crate::call::headers;
+use crate::credential::client;
 
 impl InstancePermit {
     /// Reads the server's load and the key's remaining quota from the response headers.
@@ -26,6 +27,9 @@ impl InstancePermit {
     /// Sets the health signal of an error that the server reported. Returns the verdict, whose signal is
     /// [`HealthSignal::Busy`] if the server refused the call because it has too many.
     pub(crate) fn record_error(&mut self, mut verdict: FailureVerdict) -> FailureVerdict {
+        if self.client_credential.is_some() {
+            verdict = client::blame_client(verdict);
+        }
         // TGI and TEI refuse their excess with 429.
         let is_refusal =
             verdict.code == Code::ModelOverloaded || verdict.health == HealthSignal::RateLimited(None);
