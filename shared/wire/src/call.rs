@@ -85,6 +85,8 @@ pub struct CallHead {
     pub keys: Since<3, KeyChoice>,
     /// Whether the request allows a distant node to keep its body for references. Its tenant must allow that too.
     pub may_retain: Since<3, bool>,
+    /// Set if the provider is called with the client's own credential.
+    pub credential: Since<4, Option<Box<crate::client_credential::ForwardedCredential>>>,
 }
 
 /// The keys of a provider that suit a call. Unknown names are ignored.
@@ -314,6 +316,9 @@ pub struct AttemptNote {
     pub usage: Since<2, Option<Usage>>,
     /// The id that the upstream gave to the request.
     pub request_id: Since<2, Option<String>>,
+    /// Whether the account has reached a quota of all its models, as when it has no credit.
+    #[serde(default)]
+    pub is_account_limit: Since<4, bool>,
 }
 
 /// One attempt at an upstream, or at a node that reported nothing about its own attempts.
