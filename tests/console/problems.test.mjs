@@ -10,7 +10,7 @@ const WINDOW = { width: 1360, height: 860 };
 const SLOW = { timeout: 90_000 };
 const problems = (ui, state, text) => ui.page.getByRole("list", { name: `${state} problems` }).getByRole("listitem").filter({ hasText: text });
 const apply = (objects) => mesh.api("POST", "/v1/apply", { files: [{ name: "incident.yaml", text: JSON.stringify(objects) }] });
-const demoUrl = (region) => `http://${mesh.info.demo.find((server) => server.region === region).listen}`;
+const definition = (path) => mesh.api("GET", `/v1/catalog/${path}`);
 
 async function open(t, options) {
   const ui = await mesh.open(t, "#/", options);
@@ -44,7 +44,7 @@ async function startClient(t, tenant, model) {
 }
 
 test("a team's admin sees its runaway key and pauses it, and the history leads to its requests", async (t) => {
-  await apply({ models: [{ name: "costly", output_cap: 8, price: { input: 1, output: 1, call: 0.25 }, replicas: [{ name: "one", region: "eu", url: demoUrl("eu") }] }] });
+  await apply({ models: [{ name: "costly", output_cap: 8, price: { input: 1, output: 1, call: 0.25 }, provider: "demo", upstream_model: "demo-large" }] });
   const secret = await startClient(t, "research", "costly");
   const ui = await open(t, { link: await memberLink(mesh, "research", "admin") });
   const surge = await atTop(ui, /research-agent .* a minute/, "runaway-key");
@@ -70,7 +70,7 @@ test("a team's admin sees its runaway key and pauses it, and the history leads t
 
 test("a rejected provider key is named to the operator, and only its effect to a team", async (t) => {
   await apply({
-    providers: [{ name: "spare", base_url: demoUrl("provider"), credential: "sk-revoked-credential" }],
+    providers: [{ name: "spare", base_url: (await definition("providers/demo")).base_url, credential: "sk-revoked-credential" }],
     models: [{ name: "hosted", provider: "spare", output_cap: 8, price: { input: 1, output: 1 } }],
   });
   await startClient(t, "support", "hosted");

@@ -287,7 +287,7 @@ pub(crate) fn silent_mesh() -> MeshSnapshot {
         now: Mono::ZERO,
         at: WallMs::from_millis(1_000_000),
         mesh: name("test"),
-        setup: super::snapshot::MeshSetup::default(),
+        setup: snapshot::MeshSetup::default(),
         node: name("c1"),
         has_majority: true,
         leader: Some(NodeId(1)),

@@ -159,7 +159,7 @@ fn unshared_objects(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding>
 fn content_log_gap(tenant: &Tenant, served: &BTreeSet<&RegionName>) -> Option<Finding> {
     let logged = &tenant.policy.content_log.as_ref()?.regions;
     let mut missing = served.clone();
-    missing.retain(|region| !logged.contains(region) && tenant.steering.residency.allows(region));
+    missing.retain(|region| !logged.contains(region) && tenant.steering.residency.allows(*region));
     (!missing.is_empty()).then(|| {
         let name = &tenant.name;
         let cause = format!(
