@@ -131,7 +131,8 @@ def run_healthy(stack: contextlib.ExitStack) -> None:
 def run_apart(name: str) -> bool:
     """Runs a row in a process of its own, and prints its output when it has ended."""
     Path(name).mkdir()
-    command = ["unshare", "--net", "--mount", sys.executable, "-u", __file__, "--here", name]
+    namespaces = ["--net", "--mount-proc", "--pid", "--kill-child"]
+    command = ["unshare", *namespaces, sys.executable, "-u", __file__, "--here", name]
     done = subprocess.run(command, cwd=name, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     print(f"-- {name}\n{done.stdout}", end="")
     return done.returncode == 0
@@ -146,6 +147,8 @@ def main() -> None:
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - set(known):
         parser.error(f"no such row or group: {', '.join(unknown)}")
+    # The first process of a namespace ignores a signal that it has no handler for.
+    signal.signal(signal.SIGTERM, signal.default_int_handler if arguments.here else signal.SIG_DFL)
     with contextlib.ExitStack() as stack:
         if arguments.here == "healthy":
             run_healthy(stack)

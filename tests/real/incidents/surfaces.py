@@ -50,7 +50,7 @@ class Surfaces:
         return {
             "console": kinds(self.get("/v1/live")["attention"]),
             "status": kinds(json.loads(self.printed("status --json"))["problems"]),
-            "doctor": kinds(json.loads(self.printed("doctor --json"))["problems"]),
+            "doctor": kinds(json.loads(self.printed("doctor --json"))["mesh_problems"]),
         }
 
     def gauge(self) -> list[str]:

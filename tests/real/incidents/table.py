@@ -62,7 +62,7 @@ GROUPS = {
             lambda mesh: faults.lacks_model(mesh.servers["eu"], OWN), {"replica": "eu-gpu"}, regions=1
         ),
         "no-room": Incident(
-            lambda mesh: faults.placed_model(mesh, weights_gb=400, starts=True), {"placement": "room"}, regions=1
+            lambda mesh: faults.placed_model(mesh, weights_gb=400, starts=True), {"placement": "room|GPU"}, regions=1
         ),
         "cannot-start": Incident(
             lambda mesh: faults.placed_model(mesh, weights_gb=17, starts=False), {"placement": "start"}, regions=1

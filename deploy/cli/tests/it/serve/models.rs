@@ -113,3 +113,14 @@ fn bedrock_embeds_a_list_of_texts_in_order_and_bills_them_all() {
     assert_eq!(lengths, [3.0, 1.0, 2.0].map(Some), "{response}");
     until(|| site.json("budgets --json")["budgets"][0]["spent"] == 6_000);
 }
+
+#[test]
+fn a_short_period_is_exact_and_a_report_states_its_period() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    assert_eq!(send(&gateway, word_after(&printed, "Key: "), "gpt-5-mini").0, 200);
+    until(|| site.json("usage --by minute --json")["rows"][0]["calls"] == 1);
+    until(|| site.json("usage --by key --since 1s --json")["rows"][0].is_null());
+    assert_eq!(site.json("usage --by key --since 30m --json")["rows"][0]["calls"], 1);
+    assert!(stderr(&site.run("usage --by key --since 2h")).contains(":00:00Z until now"));
+}
