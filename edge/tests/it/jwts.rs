@@ -43,6 +43,23 @@ fn chat() -> Value {
 }
 
 #[tokio::test]
+async fn only_a_token_of_an_unknown_issuer_is_taken_for_the_clients_own_credential() {
+    let setup = start().await;
+    for (changes, is_credential) in [
+        (json!({}), false),
+        (json!({ "exp": 1 }), false),
+        (json!({ "aud": "x" }), false),
+        (json!({ "iss": "provider" }), true),
+    ] {
+        let request =
+            with(signed(setup.post("/v1/batches", "{}"), &changes), "x-portolan-api-key", "sk-test");
+        let refusal = setup.send(request).await;
+        assert_eq!(refusal.status, 400);
+        assert_eq!(refusal.text().contains("your own credential"), is_credential, "{changes}");
+    }
+}
+
+#[tokio::test]
 async fn a_token_is_billed_to_its_user_and_told_its_terms_and_all_bad_ones_get_the_same_refusal() {
     let setup = start().await;
     let call = |changes: Value| signed(setup.post(CHAT, chat().to_string()), &changes);

@@ -85,11 +85,26 @@ fn a_proxy_with_a_password_and_an_identity_with_a_secret_or_an_endpoint_are_refu
         ("auth: {scheme: google_identity}, credential: canary", "must be left out"),
         ("auth: {scheme: google_identity}, keys: [{name: a}]", "do not apply to a cloud identity"),
         ("auth: {scheme: google_identity, token_url: \"https://p\"}", "token_url"),
+        ("auth: {scheme: client}, credential: canary", "each client sends its own"),
+        ("auth: {scheme: client}, keys: [{name: a}]", "each client has its own account"),
+        ("auth: {scheme: client}, limits: {requests_per_min: 9}", "each client has its own account"),
         ("auth: {scheme: azure_identity, scope: openid}", "ends with /.default"),
     ] {
         let refused = Mesh::default().apply(&provider_at("https://p", more)).unwrap_err();
         assert!(refused.contains(what) && !refused.contains("canary"), "{refused}");
     }
+}
+
+#[test]
+fn a_provider_for_clients_credentials_needs_level_4_and_takes_no_model_with_replicas() {
+    let mut mesh = Mesh::default();
+    let mut copy = Mesh::default();
+    mesh.apply(&provider_at("https://p", "auth: {scheme: client}")).unwrap();
+    assert_eq!(required_level(&mesh.catalog).unwrap(), 4);
+    copy.apply(&yaml::export(&mesh.catalog).to_string()).unwrap();
+    assert_eq!(copy.catalog, mesh.catalog);
+    let model = "models: [{name: m, provider: p, replicas: [{name: a, region: eu, url: 'http://a'}]}]";
+    assert!(mesh.apply(model).unwrap_err().contains("no budget would pay"));
 }
 
 #[test]

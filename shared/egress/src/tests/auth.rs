@@ -1,6 +1,7 @@
 //! Authentication schemes: where credentials are sent, that they do not leak, and the access token lifecycle.
 
 use wire::catalog::{ClientAuth, Oauth2};
+use wire::client_credential::{ClientCredential, CredentialHeader, ForwardedCredential};
 
 use super::network::MemoryNetwork;
 use super::*;
@@ -42,6 +43,38 @@ async fn a_secret_that_the_upstream_repeats_reaches_nobody() {
     let body = String::from_utf8(failed.failure.body.clone().unwrap()).unwrap();
     let all = format!("{failed:?} {body} {headers:?} {egress:?}");
     assert!(body.contains("no /of?key=***") && !all.contains("secret"), "{all}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_another_configuration_neither_misdirects_a_clients_credential_nor_uses_its_own() {
+    for (is_marked, recipient, is_served) in
+        [(true, Some("a"), true), (true, Some("b"), false), (true, None, false), (false, Some("a"), false)]
+    {
+        let net = MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
+        let egress = under(Auth::Bearer, &net, &fake);
+        let mut spec = upstream("a", &fake);
+        if is_marked {
+            spec.keys.clear();
+            spec.credential = Some(Credential::new(Auth::Client(base::Only(())), ""));
+        }
+        egress.install(vec![spec]);
+        let credential = ClientCredential {
+            header: CredentialHeader::Azure,
+            secret: SECRET.to_owned(),
+            account: Vec::new(),
+        };
+        let sent = recipient.map(|name| Box::new(ForwardedCredential { provider: node(name), credential }));
+        let head = CallHead { credential: sent.into(), ..call(false) };
+        assert!(!format!("{head:?}").contains(SECRET));
+
+        let result = egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await;
+
+        assert_eq!((result.is_ok(), fake.requests().len()), (is_served, usize::from(is_served)));
+        assert!(
+            fake.requests().iter().all(|request| request.contains("\r\napi-key: client:very/secret\r\n"))
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

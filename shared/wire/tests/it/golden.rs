@@ -162,6 +162,21 @@ fn the_forwarding_to_mcp_servers_keeps_its_bytes() {
 }
 
 #[test]
+fn a_clients_credential_keeps_its_bytes_and_reaches_no_older_node() {
+    use wire::client_credential::CredentialHeader::{Azure, Bearer, Dialect};
+    use wire::client_credential::{ClientCredential, ForwardedCredential};
+
+    let account = vec![("a".to_owned(), "b".to_owned())];
+    let credential = ClientCredential { header: Bearer, secret: "s".to_owned(), account };
+    let sent = ForwardedCredential { provider: "p".parse().unwrap(), credential };
+    let auth = wire::catalog::Auth::Client(base::Only(()));
+    assert!(wire::codec::encode_at(&auth, 3).is_err());
+    golden("level-4-client-credential", &(auth, sent.clone(), Dialect, Azure));
+    let head = CallHead { credential: Some(Box::new(sent)).into(), ..call_head() };
+    assert_eq!(wire::codec::encode_at(&head, 3).unwrap(), wire::codec::encode_at(&call_head(), 3).unwrap());
+}
+
+#[test]
 fn hosted_tools() {
     let mut uses = base::ToolUses::NONE;
     uses.set(base::HostedTool::Maps, 3);

@@ -166,7 +166,7 @@ fn assert_export_changes_nothing(mesh: &Mesh, field: &str) {
     assert!(plan.contains("Nothing to change"), "{plan}");
 }
 
-async fn assert_no_secret_under(root: PathBuf) {
+pub(crate) async fn assert_no_secret_under(root: PathBuf) {
     let host = runtime::Host::real();
     let mut paths = vec![root];
     let mut files = 0;

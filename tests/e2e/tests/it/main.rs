@@ -5,6 +5,7 @@ mod backup;
 mod budget;
 mod cache;
 mod changes;
+mod client_credentials;
 mod compat;
 mod configuration;
 mod console;
