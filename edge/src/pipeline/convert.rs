@@ -576,6 +576,7 @@ pub(crate) fn outbound(
         prompt: prompt.into(),
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
         is_compaction: call.is_compaction().into(),
+        batch_line: base::Since::default(),
         wildcard_match: attempt.candidate.name_in_pool().map(str::to_owned).into(),
         retries: base::Since::default(),
         batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),

@@ -46,7 +46,7 @@ pub use level::{Only, Since};
 pub use lookup::{LookupMap, LookupSet};
 pub use price::{ExtraPrices, LongInputTier, Price, PriceHours, PriceVersion, Rates, ServicePrice};
 pub use priority::Priority;
-pub use rate_bucket::RateBucket;
+pub use rate_bucket::{RateBucket, batch_reserve};
 pub use shared_map::SharedMap;
 pub use tenant_id::TenantId;
 pub use tenant_lru::{Eviction, TenantLru};

@@ -67,6 +67,12 @@ impl RateBucket {
         }
     }
 
+    /// Whether a line of a batch can take `amount` and leave the [`batch_reserve`].
+    #[must_use]
+    pub fn has_spare(&self, amount: u64, now: Mono) -> bool {
+        self.available_at(amount.saturating_add(batch_reserve(self.limit)), now) <= now
+    }
+
     /// Consumes `amount`, even if that exceeds the limit. Returns the time at which the bucket is full again, to be
     /// passed to [`RateBucket::settle`].
     pub fn take(&mut self, amount: u64, now: Mono) -> Mono {
@@ -120,6 +126,12 @@ impl RateBucket {
         let wait = used.div_ceil(u128::from(self.limit));
         Mono::from_nanos(from.as_nanos().saturating_add(u64::try_from(wait).unwrap_or(u64::MAX)))
     }
+}
+
+/// The part of a limit that the lines of batches leave to other requests.
+#[must_use]
+pub const fn batch_reserve(limit: u64) -> u64 {
+    limit / 4
 }
 
 #[cfg(test)]

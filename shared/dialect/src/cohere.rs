@@ -65,7 +65,7 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
 /// Writes an embeddings request. The API requires an input type, which defaults to documents if the client's API has
 /// none.
 pub(crate) fn write_embed(embed: &EmbeddingsCall, texts: Value) -> Value {
-    let purpose = match embed.task.as_deref() {
+    let purpose = match embed.task.as_deref().map(str::to_ascii_uppercase).as_deref() {
         Some("RETRIEVAL_QUERY" | "CODE_RETRIEVAL_QUERY" | "QUESTION_ANSWERING" | "FACT_VERIFICATION") => {
             "search_query"
         }

@@ -57,6 +57,8 @@ pub struct DestinationModel<'a> {
     pub passthrough: bool,
     /// The limit that a budget puts on the uses of hosted tools.
     pub max_tool_uses: Option<u32>,
+    /// Whether the gateway chooses the `flex` tier. See [`PricedFields::allows_flex`].
+    pub adds_flex: bool,
 }
 
 /// One field found in a request that can change its price, model or output cap.
@@ -131,6 +133,17 @@ impl PricedFields {
             _other => None,
         });
         zero.filter(|_| given == Some(Tokens(0))).unwrap_or(given)
+    }
+
+    /// Whether the API of `model` has the `flex` tier, and neither the request nor the operator has chosen a tier.
+    #[must_use]
+    pub fn allows_flex(&self, model: &Model) -> bool {
+        let is_chosen = |name: &&str| {
+            self.found.iter().any(|field| field.policy == *name)
+                || model.request.set.contains_key(*name)
+                || model.request.remove.contains(*name)
+        };
+        tier::request_field(model.dialect, ServiceTier::Flex).is_some() && !TIER_FIELDS.iter().any(is_chosen)
     }
 
     /// The extras that the request can incur at `model`, if they have a price there.
@@ -228,6 +241,9 @@ impl PricedFields {
     }
 
     fn tier_member(&self, to: DestinationModel<'_>, losses: &mut LossReport) -> Option<&'static str> {
+        if to.adds_flex {
+            return tier::request_field(to.model.dialect, ServiceTier::Flex);
+        }
         let has_unknown_tier = self.found.iter().any(|field| {
             (field.policy, field.kind) == ("service_tier", PricedFieldKind::Unpriced)
                 && field.is_allowed(to.model)

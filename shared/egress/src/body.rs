@@ -295,6 +295,7 @@ impl LocalBody {
             hops,
             unreported_bytes: Since(unreported),
             unknown_counters: Since(unknown.paths()),
+            reason: Since(self.events().and_then(UpstreamEvents::reason_for_client)),
         }
     }
 

@@ -9,7 +9,7 @@ pub mod headers;
 mod large;
 pub(crate) mod mcp;
 pub(crate) mod opaque;
-mod passthrough;
+pub mod passthrough;
 pub(crate) mod prepared;
 mod receive;
 pub(crate) mod request;
@@ -383,10 +383,11 @@ impl UpstreamAttempt<'_> {
         } else {
             Err(Box::pin(self.read_error_response(source, status, &parts.headers)).await)
         };
-        let content = content.map_err(|miss| miss.scrubbed(auth.as_ref()))?;
+        let mut content = content.map_err(|miss| miss.scrubbed(auth.as_ref()))?;
         let mut headers = headers::for_caller(&parts.headers, &instance.spec.profile.response);
         if is_unread {
             passthrough::copy_headers(&parts.headers, &mut headers);
+            passthrough::redirect_to_route(&mut headers, &instance.spec.origin, self.call.model.as_str());
         }
         if let Some(metadata) = self.binary_metadata(&parts.headers) {
             headers.insert(dialect::openai::extension::METADATA_HEADER, metadata.clone());
@@ -399,6 +400,9 @@ impl UpstreamAttempt<'_> {
         }
         if let Some(auth) = &auth {
             auth.remove_secret_headers(&mut headers);
+        }
+        if let ResponseContent::Events(events) = &mut content {
+            events.auth = auth;
         }
         Ok(AttemptResponse { status, headers, content })
     }

@@ -45,6 +45,12 @@ pub(crate) struct RequestAuth {
     token: Option<Arc<str>>,
 }
 
+impl fmt::Debug for RequestAuth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RequestAuth(..)")
+    }
+}
+
 impl Credential {
     /// Creates a credential. A secret that is invalid for the scheme fails calls as a rejected credential does.
     #[must_use]

@@ -203,7 +203,7 @@ impl Handshake {
     pub fn advance(self, response: &ServerResponse<'_>) -> Result<HandshakeStep, ServerError> {
         match self.0 {
             // These statuses say nothing about the server's revision.
-            Stage::Discover if matches!(response.status, 401 | 403 | 429 | 502..=504) => {
+            Stage::Discover if matches!(response.status, 401 | 429 | 502..=504) => {
                 Err(ServerError::Status(response.status))
             }
             Stage::Discover => {

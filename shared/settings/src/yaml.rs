@@ -14,6 +14,10 @@ const MAX_DEPTH: usize = 32;
 /// Maximum values in a file of up to 6 MB, including those that aliases repeat.
 const MAX_VALUES: usize = 2_000_000;
 
+/// A small file may have this many values and [`VALUES_PER_BYTE`], so that its cost follows its size.
+const MIN_VALUES: usize = 50_000;
+const VALUES_PER_BYTE: usize = 10;
+
 /// A larger file may have one value per this many bytes, so that aliases cannot multiply its size.
 const BYTES_PER_VALUE: usize = 3;
 
@@ -44,7 +48,8 @@ pub fn yaml(text: &str) -> Result<SettingValue, SyntaxError> {
 /// # Errors
 /// [`SyntaxError`] if any is not well-formed.
 pub fn yaml_documents(text: &str) -> Result<Vec<SettingValue>, SyntaxError> {
-    parse_bounded(text, MAX_VALUES.max(text.len() / BYTES_PER_VALUE))
+    let by_size = text.len().saturating_mul(VALUES_PER_BYTE).saturating_add(MIN_VALUES);
+    parse_bounded(text, by_size.min(MAX_VALUES).max(text.len() / BYTES_PER_VALUE))
 }
 
 fn parse_bounded(text: &str, max_values: usize) -> Result<Vec<SettingValue>, SyntaxError> {
@@ -295,5 +300,7 @@ mod tests {
         }
         let bombed = parse_bounded(&bomb, 1_000).unwrap_err();
         assert!(bombed.message.ends_with("split the file"), "{bombed:?}");
+        let allowed = MIN_VALUES + bomb.len() * VALUES_PER_BYTE;
+        assert!(yaml(&bomb).unwrap_err().message.contains(&format!("({allowed} values)")));
     }
 }

@@ -68,6 +68,8 @@ pub struct KeyRequest<'a> {
     pub stream: bool,
     /// Whether a running call may be waiting for this one, which therefore ignores the limit of concurrency.
     pub is_awaited: bool,
+    /// Whether the call leaves the [`base::batch_reserve`] of the key's limits and quotas.
+    pub is_batch_line: bool,
     /// The keys to use if they are available, best first.
     pub preferred: &'a [Name],
 }

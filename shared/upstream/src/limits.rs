@@ -49,6 +49,12 @@ impl UpstreamRates {
         requests.chain(tokens).max().filter(|when| *when > now)
     }
 
+    /// Whether every rate has room for a batch's line of `tokens`.
+    pub(crate) fn has_spare(&self, tokens: u64, now: Mono) -> bool {
+        [self.per_s, self.per_min].iter().flatten().all(|rate| rate.has_spare(1, now))
+            && self.tokens.iter().flatten().all(|rate| rate.has_spare(tokens, now))
+    }
+
     /// Charges a call of `tokens`. Returns when those tokens are replenished.
     pub(crate) fn take(&mut self, tokens: u64, now: Mono) -> ReplenishedAt {
         for pace in [&mut self.per_s, &mut self.per_min].into_iter().flatten() {

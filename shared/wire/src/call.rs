@@ -85,6 +85,8 @@ pub struct CallHead {
     pub keys: Since<3, KeyChoice>,
     /// Whether the request allows a distant node to keep its body for references. Its tenant must allow that too.
     pub may_retain: Since<3, bool>,
+    /// Set for a line of a batch, which can wait and so leaves room for other calls: the tier that it is sent at.
+    pub batch_line: Since<4, Option<base::ServiceTier>>,
 }
 
 /// The keys of a provider that suit a call. Unknown names are ignored.
@@ -278,6 +280,8 @@ pub struct CallTail {
     pub unreported_bytes: Since<2, Option<u64>>,
     /// The paths of the counters in the upstream's usage that the serving node does not know.
     pub unknown_counters: Since<3, Vec<String>>,
+    /// The upstream's reason for failing a stream that had started, if the request is at fault.
+    pub reason: Since<4, Option<Box<str>>>,
 }
 
 impl CallTail {
@@ -297,6 +301,7 @@ impl CallTail {
             hops,
             unreported_bytes: Since(None),
             unknown_counters: Since(Vec::new()),
+            reason: Since(None),
         }
     }
 }

@@ -156,6 +156,7 @@ pub fn call_head() -> CallHead {
         keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
+        batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),

@@ -69,6 +69,8 @@ section! {
     fn policy(fields) -> ProviderPolicy;
     /// A status page whose outages make routes try this provider's models last.
     status_feed: nested(StatusFeed, status_feed::read);
+    /// Sends the lines of batches at the `flex` tier, unless a batch or a line chooses a tier.
+    flex_batches: or(settings::scalar::FLAG, false);
     /// The service in the model catalogue that prices its models, `self-hosted` for free ones, or `none`. Default: by its
     /// preset or host.
     catalogue: optional(TEXT.parsed_by(super::listing::service_name));

@@ -115,6 +115,7 @@ impl McpSender {
             keys: Since::default(),
             native_responses: Since::default(),
             is_compaction: Since::default(),
+            batch_line: Since::default(),
             purpose: Since::default(),
             replica_tags: Since::default(),
             wildcard_match: Since::default(),

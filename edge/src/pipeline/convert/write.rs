@@ -95,6 +95,7 @@ impl ParsedCall {
             price: bound.price(model),
             passthrough,
             max_tool_uses: bound.max_tool_uses,
+            adds_flex: self.adds_flex(target),
         };
         let mut losses = self.form.api.losses();
         let filtered = self.priced().filter(self.client_body(), to, &mut losses)?;
@@ -129,6 +130,11 @@ impl ParsedCall {
             written.body = json.into();
         }
         Ok(written)
+    }
+
+    /// Whether the call's bound has the `flex` tier although neither its body nor the model's settings name one.
+    pub(crate) fn adds_flex(&self, BoundedModel { model, bound }: BoundedModel<'_>) -> bool {
+        bound.extras.service_tier == Some(base::ServiceTier::Flex) && self.priced().allows_flex(model)
     }
 
     /// Whether fitting depends on disabled features, on default parameters, or on the cap that limits a reasoning budget.

@@ -8,7 +8,7 @@ use std::mem;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use base::{Code, Mono, Usage};
+use base::{Blame, Code, Mono, Usage};
 use bytes::Bytes;
 use dialect::openai::StreamReadError;
 use dialect::{StreamTranscoder, UnknownCounters, UpstreamStreamMeter};
@@ -17,6 +17,7 @@ use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault, clas
 
 use crate::Upstream;
 use crate::call::source::BodySource;
+use crate::credential::RequestAuth;
 use inspect::EventInspector;
 
 /// How long to wait for the end of the body after the end marker. After that the connection is not reused.
@@ -36,6 +37,8 @@ pub(crate) struct UpstreamEvents {
     pending: PendingEvents,
     failed: Option<FailureVerdict>,
     first_byte: Option<Mono>,
+    /// The credential that an error event may quote.
+    pub(super) auth: Option<RequestAuth>,
 }
 
 /// A queue whose first item is inline. A stream's memory has left the processor's caches by its next chunk, so each
@@ -77,6 +80,7 @@ impl UpstreamEvents {
             pending: PendingEvents::default(),
             failed: None,
             first_byte: None,
+            auth: None,
         }
     }
 
@@ -172,6 +176,14 @@ impl UpstreamEvents {
             Some(StreamReadError::Error(error)) => Some(&error.message),
             Some(StreamReadError::Malformed | StreamReadError::Truncated) | None => None,
         }
+    }
+
+    /// That message without secrets, if the request is at fault. Any other may describe the operator's account.
+    pub(crate) fn reason_for_client(&self) -> Option<Box<str>> {
+        self.failed.filter(|verdict| verdict.code.blame() == Blame::Caller)?;
+        let message = self.error_message().filter(|message| !message.is_empty())?.as_bytes();
+        let masked = self.auth.as_ref().map(|auth| auth.mask_secrets(message));
+        Some(super::redact_message(&String::from_utf8_lossy(masked.as_deref().unwrap_or(message))))
     }
 
     fn fault(&self) -> Option<&StreamReadError> {

@@ -38,11 +38,14 @@ static REQUEST_HEADERS: [HeaderName; 7] = [
 ];
 
 /// Whether the protocol gives a status its meaning. Any other is a failure of the server or of its credential. GET
-/// and DELETE are optional, so no way of refusing them counts as a failure. Nor does the refusal of one user.
-pub(super) const fn is_protocol_status(call: &McpCall, status: u16) -> bool {
+/// and DELETE are optional, so no way of refusing them counts as a failure. Nor does the refusal of one user, or of
+/// `server/discover`, which a server of an older revision does not know.
+pub(super) fn is_protocol_status(call: &McpCall, status: u16) -> bool {
     matches!(status, 200..300 | 400 | 404 | 405 | 410)
         || matches!(call.kind, McpCallKind::Listen | McpCallKind::Close)
         || (matches!(status, 401..=403) && call.caller.0.is_some())
+        || (matches!(status, 403 | 406 | 409 | 412 | 415 | 422 | 501)
+            && call.headers.lines().any(|line| line == "mcp-method:server/discover"))
 }
 
 /// The method, and the path after the server's URL.

@@ -118,8 +118,10 @@ fn request_line(
 /// Applies the allowlist again instead of trusting the forwarding node to have done so.
 fn copy_client_headers(call: &CallHead, headers: &mut HeaderMap) {
     for (name, value) in &call.headers {
+        let is_of_route = call.passthrough().is_some() && super::passthrough::is_request_header(name);
+        let parsed = if is_of_route { name.parse().ok() } else { headers::upstream_name(name) };
         if api::accepts_header(call.dialect, name)
-            && let (Some(name), Ok(value)) = (headers::upstream_name(name), HeaderValue::from_bytes(value))
+            && let (Some(name), Ok(value)) = (parsed, HeaderValue::from_bytes(value))
         {
             headers.append(name, value);
         }

@@ -446,6 +446,7 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
+        batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),

@@ -75,6 +75,7 @@ impl<'a> SlotRequest<'a> {
             tokens: self.call.tokens,
             stream: self.call.stream,
             preferred: &self.call.keys.preferred,
+            is_batch_line: self.call.batch_line.is_some(),
             is_awaited: matches!(
                 self.call.mcp(),
                 Some(McpCall { kind: McpCallKind::Control, owner: Some(_), .. })

@@ -232,6 +232,17 @@ impl Origin {
         let scheme = if self.tls { Scheme::HTTPS } else { Scheme::HTTP };
         Uri::builder().scheme(scheme).authority(self.authority.clone()).path_and_query(target).build().ok()
     }
+
+    /// The inverse of [`Self::target`]; `None` if `address` is not below this URL.
+    pub(crate) fn path_of(&self, address: &str) -> Option<String> {
+        let uri: Uri = address.parse().ok().filter(|_uri| !address.starts_with("//"))?;
+        let port = uri.port_u16().unwrap_or_else(|| if uri.scheme_str() == Some("https") { 443 } else { 80 });
+        let is_own = uri
+            .host()
+            .is_none_or(|host| host.eq_ignore_ascii_case(self.authority.host()) && port == self.port);
+        let path = uri.path_and_query()?.as_str().strip_prefix(&*self.prefix)?;
+        (is_own && path.starts_with('/')).then(|| path.to_owned())
+    }
 }
 
 #[cfg(test)]

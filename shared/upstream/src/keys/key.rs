@@ -100,6 +100,10 @@ impl PooledKey {
         if let Some(blocked) = blocked.max() {
             return KeyReadiness::Blocked(blocked);
         }
+        if call.is_batch_line && !self.has_spare(call, now) {
+            // In the queue, the line would hold up the calls for which it leaves room.
+            return KeyReadiness::Blocked(KeyBlock { until: now, reason: KeyBlockReason::RateLimited });
+        }
         let limits = &self.settings.limits;
         if (!call.is_awaited && limits.concurrency.is_some_and(|max| self.outstanding >= max))
             || (call.stream && limits.streams.is_some_and(|max| self.streams >= max))
@@ -114,6 +118,13 @@ impl PooledKey {
             }
             None => KeyReadiness::Probe,
         }
+    }
+
+    fn has_spare(&self, call: KeyRequest<'_>, now: Mono) -> bool {
+        let slots = self.settings.limits.concurrency.map(u64::from);
+        slots.is_none_or(|slots| u64::from(self.outstanding) + base::batch_reserve(slots) < slots)
+            && self.rates.has_spare(call.tokens, now)
+            && self.known.models.get(call.model).is_none_or(|state| state.has_spare_quota(now))
     }
 
     /// Whether the key recently refused the model to the call's tenant.

@@ -33,6 +33,8 @@ pub(super) struct KeyModelState {
 pub(super) struct QuotaWindow {
     pub(super) remaining: u64,
     pub(super) until: Mono,
+    /// The part that batches leave; 0 if the provider names no limit.
+    reserve: u64,
 }
 
 impl ModelStates {
@@ -92,6 +94,7 @@ impl ModelStates {
         let window = |quota_left: QuotaRemainder| QuotaWindow {
             remaining: quota_left.remaining,
             until: now + quota_left.reset,
+            reserve: quota_left.limit.map_or(0, base::batch_reserve),
         };
         for (known, reported) in [
             (&mut entry.requests, quota.requests),
@@ -105,6 +108,12 @@ impl ModelStates {
 }
 
 impl KeyModelState {
+    /// Whether each reported quota has room for a batch.
+    pub(super) fn has_spare_quota(&self, now: Mono) -> bool {
+        let windows = [self.requests, self.tokens, self.input, self.output];
+        windows.iter().flatten().all(|window| window.until <= now || window.remaining >= window.reserve)
+    }
+
     /// Returns the reset time if a quota is exhausted or too low for a call of `tokens`. The call's split into input
     /// and output tokens is not known here.
     pub(super) fn exhausted_until(&self, tokens: u64, now: Mono) -> Option<Mono> {

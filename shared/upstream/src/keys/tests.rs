@@ -58,8 +58,39 @@ fn a_call_leaves_its_preferred_key_only_while_that_is_full_or_has_failed() {
     assert_eq!(keys.acquire(call, &[], at(0), 0).unwrap().name(), &name("c"));
 }
 
+#[test]
+fn a_batch_leaves_a_quarter_of_a_keys_limits_and_reported_quota() {
+    let of = model("m");
+    let line = KeyRequest { is_batch_line: true, ..request(&of, &ACME, 10) };
+    let none = UpstreamLimits::default();
+    for limits in [
+        UpstreamLimits { concurrency: Some(8), ..none },
+        UpstreamLimits { requests_per_min: Some(8), ..none },
+        UpstreamLimits { tokens_per_min: Some(80), ..none },
+    ] {
+        let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits }]);
+        assert_eq!((0..8).filter_map(|_| keys.acquire(line, &[], at(0), 0)).count(), 6);
+        assert_eq!(offer(&keys, 10, &[], at(0)), KeyAvailability::Free);
+    }
+    let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits: none }]);
+    let ticket = keys.acquire(line, &[], at(0), 0).unwrap();
+    let low = QuotaRemainder { limit: Some(100), remaining: 24, reset: Duration::from_secs(9) };
+    keys.update_quota(&ticket, &ProviderQuota { requests: Some(low), ..ProviderQuota::default() }, at(0));
+    assert!(matches!(keys.availability(line, &[], at(0)), KeyAvailability::Blocked(_)));
+    assert_eq!(offer(&keys, 10, &[], at(0)), KeyAvailability::Free);
+    assert_eq!(keys.availability(line, &[], at(0) + low.reset), KeyAvailability::Free);
+}
+
 const fn request<'a>(model: &'a ModelName, tenant: &'a TenantName, tokens: u64) -> KeyRequest<'a> {
-    KeyRequest { model, tenant, tokens, stream: false, is_awaited: false, preferred: &[] }
+    KeyRequest {
+        model,
+        tenant,
+        tokens,
+        stream: false,
+        is_awaited: false,
+        is_batch_line: false,
+        preferred: &[],
+    }
 }
 
 /// The availability for a call of model `m`.

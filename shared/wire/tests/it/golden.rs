@@ -588,6 +588,7 @@ fn call_head() -> CallHead {
         keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
+        batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),
@@ -616,6 +617,7 @@ fn tail() -> CallTail {
         hops: vec![hop(Err(Code::UpstreamUnreachable)), hop(Ok(200))],
         unreported_bytes: base::Since(None),
         unknown_counters: Vec::new().into(),
+        reason: None.into(),
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn generation(
 /// Only text output can be converted.
 fn require_text_output(config: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
     let modalities = config.strings("responseModalities")?;
-    if modalities.iter().any(|modality| modality != "TEXT") {
+    if modalities.iter().any(|modality| !modality.eq_ignore_ascii_case("TEXT")) {
         let hint = "requests non-text output, which this model cannot produce; send [\"TEXT\"]";
         return Err(ConversionError::new(config.path("responseModalities"), hint));
     }

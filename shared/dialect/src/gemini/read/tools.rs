@@ -67,7 +67,7 @@ fn choice(
 ) -> Result<(), ConversionError> {
     let names = calling.strings("allowedFunctionNames")?;
     let place = calling.path("mode");
-    match calling.string("mode")?.as_deref() {
+    match calling.string("mode")?.map(|mode| mode.to_ascii_uppercase()).as_deref() {
         None | Some("MODE_UNSPECIFIED") => {}
         Some("AUTO") => call.tool_choice = Some(ToolChoice::Auto),
         Some("NONE") => call.tool_choice = Some(ToolChoice::None),

@@ -203,7 +203,7 @@ impl BackgroundStream {
     fn adopt(&self, response: &[u8]) -> Bytes {
         let first = RawObject::parse(&self.first).unwrap_or_default();
         let mut members = RawObject::parse(response).unwrap_or_default();
-        let is_bare = members.get("id").is_none();
+        let is_bare = members.get("id").is_none() || members.string("status").as_deref() == Some("failed");
         for (name, value) in first.iter() {
             if matches!(name, "id" | "background") || (is_bare && members.original(name).is_none()) {
                 members.set(name, value);
@@ -223,11 +223,11 @@ impl BackgroundStream {
 }
 
 /// JSON has line breaks only between tokens, so the lines of an event can be joined by spaces.
-fn data(event: &[u8]) -> Vec<u8> {
+pub(super) fn data(event: &[u8]) -> Vec<u8> {
     sse::read_event(event).data.lines().join(&b' ')
 }
 
-fn write(kind: &str, number: u64, mut payload: RawObject<'_>) -> Vec<u8> {
+pub(super) fn write(kind: &str, number: u64, mut payload: RawObject<'_>) -> Vec<u8> {
     payload.set("sequence_number", number.to_string());
     let mut data = Vec::from(payload.write());
     data.retain(|byte| !matches!(byte, b'\n' | b'\r'));

@@ -131,6 +131,7 @@ fn scan(api: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
         },
     };
     let to = DestinationModel {
+        adds_flex: false,
         model: &model(target(api).0.dialect),
         price: None,
         passthrough: true,

@@ -5,7 +5,7 @@ mod learning;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Priority, RequestId, TenantName, Usage};
+use base::{Mono, Name, Priority, RequestId, ServiceTier, TenantName, Usage};
 use upstream::{
     BreakerOutcome, HealthSignal, InstanceTicket, ModelSpeed, ReplicaBalancer, ReplicaTicket, TripReason,
 };
@@ -49,6 +49,8 @@ pub(crate) struct InstancePermit {
     tenant: TenantName,
     priority: Priority,
     request: RequestId,
+    /// The tier of a batch's line.
+    batch_line: Option<ServiceTier>,
     /// Whether the edge has made earlier attempts for the request.
     is_repeat: bool,
     /// Whether a busy server has refused the call before.
@@ -118,6 +120,7 @@ impl InstancePermit {
             tenant: request.call.tenant.clone(),
             priority: request.call.priority,
             request: request.call.request,
+            batch_line: request.call.batch_line.0,
             is_repeat: request.call.attempt > 1,
             was_refused: request.tried.refusals > 0,
             is_sent: false,
@@ -167,8 +170,23 @@ impl InstancePermit {
         self.is_sent = true;
     }
 
+    /// The `flex` tier is slow, and refuses calls while the standard one serves them.
+    fn is_flex(&self) -> bool {
+        self.batch_line == Some(ServiceTier::Flex)
+    }
+
+    /// Whether the upstream has only slowed a batch down. The batch backs off, so other calls need not.
+    fn is_batch_pushback(&self) -> bool {
+        let is_unavailable = matches!(
+            self.health,
+            HealthSignal::Failed | HealthSignal::TimedOut | HealthSignal::Overloaded(_)
+        );
+        (self.batch_line.is_some() && matches!(self.health, HealthSignal::RateLimited(_)))
+            || (self.is_flex() && self.is_sent && is_unavailable)
+    }
+
     fn success_outcome(&self, now: Mono) -> BreakerOutcome {
-        BreakerOutcome::Responded(match (self.is_probe, self.is_prompt) {
+        BreakerOutcome::Responded(match (self.is_probe || self.is_flex(), self.is_prompt) {
             (true, _) => Duration::ZERO,
             (false, true) => now.since(self.started),
             (false, false) => self.first_token,
@@ -204,8 +222,9 @@ impl InstancePermit {
     ) -> Option<BreakerOutcome> {
         let spec = &self.instance.spec;
         let index = self.instance.index();
-        let was_abandoned =
-            !self.has_response && now >= self.started + Duration::from_millis(spec.serving.slow_ms.into());
+        let was_abandoned = !self.has_response
+            && !self.is_flex()
+            && now >= self.started + Duration::from_millis(spec.serving.slow_ms.into());
         // The queue of a full server can hold calls whose clients have left.
         let may_queue = self.may_queue || (self.is_probe && replicas.learned_limit(index, now).is_some());
         let failures = &mut replicas.tenant_failures;
@@ -340,6 +359,9 @@ impl InstancePermit {
 impl Drop for InstancePermit {
     fn drop(&mut self) {
         let now = self.shared.host.now();
+        if self.is_batch_pushback() {
+            self.health = HealthSignal::Unknown;
+        }
         if let Some(name) = self.matched_name.filter(|_| self.is_sent) {
             self.health = self.shared.served_names.signal(
                 name,

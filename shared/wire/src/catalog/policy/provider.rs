@@ -10,6 +10,9 @@ pub struct ProviderPolicy {
     /// The service of the model catalogue that has its models.
     #[serde(default)]
     pub catalogue: base::Since<3, Option<String>>,
+    /// Whether the lines of batches use its `flex` tier, unless their batch chooses a tier.
+    #[serde(default)]
+    pub flex_batches: base::Since<4, bool>,
 }
 
 impl ProviderPolicy {
