@@ -1,11 +1,10 @@
 //! The live view of the mesh (`docs/design/diagnostics.md`): summaries, their event stream, and a day of history.
 //!
 //! Every node gets every edge's reports, so any node answers alone, and nothing here is replicated. A `snapshot` is a
-//! copy of the inputs, from which pure code computes `traffic`, `topology`, `models` and `attention`. Slower `checks`
-//! and the `feeds` of the event stream run only while somebody watches.
+//! copy of the inputs, from which pure code computes `traffic`, `topology` and `models`. Slower inputs come
+//! from `checks`. The `feeds` of the event stream run only while somebody watches.
 
 pub(crate) mod checks;
-pub(crate) mod failures;
 mod feeds;
 mod history;
 pub(crate) mod models;
@@ -13,7 +12,7 @@ pub(crate) mod snapshot;
 pub(crate) mod spend;
 mod summary;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod topology;
 mod traffic;
 
@@ -22,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Mono, Name, TenantName, WallMs};
+use central_core::ReplicatedState;
 use runtime::{Host, JoinError, Lock, StopToken};
 
 use crate::api;
@@ -42,6 +42,8 @@ const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 /// How long a single summary waits for the usage store.
 const SPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a change of the configuration can be named as the cause of failures.
+const RECENT_EDITS: Duration = Duration::from_secs(3_600);
 /// The time that edges have to apply an epoch before they count as lagging.
 const EPOCH_GRACE: Duration = Duration::from_secs(5);
 /// Maximum number of open problems in a response.
@@ -156,14 +158,33 @@ impl LiveView {
         });
         let listening = now.since(*self.listening_since.lock());
         let reports = self.regions.reports.lock().clone();
-        let failing_models = self.history.lock().failures.failing.clone();
+        let placed = Arc::clone(&self.regions.placed.lock());
+        let edits = consensus.read(|state| {
+            state.history().edits().take_while(|record| at.since(record.at) < RECENT_EDITS).cloned().collect()
+        });
         let problems = Arc::clone(&self.problems.lock());
+        let nodes = consensus.read(ReplicatedState::nodes);
+        let directory = self.status.links.endpoint().directory().current();
         MeshSnapshot {
             problems,
+            level: consensus.read(ReplicatedState::level),
+            nodes: nodes.iter().map(|node| (node.name.clone(), node.clone())).collect(),
+            awaited_edges: consensus.read(|state| state.ledger().awaited_edges().iter().cloned().collect()),
+            certificates: crate::acme::status_rows(&consensus.read(ReplicatedState::acme), at),
+            node_validity: directory
+                .issuer
+                .as_ref()
+                .map(|terms| Duration::from_secs(terms.validity_s.into())),
             usage_failure: self.status.consensus.read(|state| state.usage_store().failure.clone()),
             now,
             at,
             mesh: identity.mesh,
+            setup: snapshot::MeshSetup {
+                has_limits_per_edge: !consensus.read(|state| state.identities().shares_limits.0),
+                store_phase: consensus.read(|state| state.usage_store().progress.phase),
+                has_clickhouse_store: self.usage.clickhouse().is_some(),
+                webhooks: Vec::new(),
+            },
             node: identity.node,
             has_majority: self.status.sessions.has_quorum(),
             leader: raft.leader,
@@ -175,7 +196,8 @@ impl LiveView {
             edges,
             reports,
             listening,
-            failing_models,
+            placed,
+            edits,
             config_problems: self.status.config_health.problems(),
             checks: self.checks.latest(),
         }
@@ -187,7 +209,7 @@ pub(crate) fn first_problems(problems: &[api::AttentionItem]) -> (Vec<api::Atten
     (problems.iter().take(MAX_PROBLEMS).cloned().collect(), problems.len().saturating_sub(MAX_PROBLEMS))
 }
 
-fn millis(span: Duration) -> u64 {
+pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 

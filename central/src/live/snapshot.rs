@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, ModelName, Mono, Name, NodeId, RegionName, WallMs};
+use base::{Epoch, Mono, Name, NodeId, RegionName, WallMs};
 use central_core::regions::RegionsState;
 use wire::catalog::Catalog;
+use wire::control::NodeAddr;
 
 use super::checks::CheckResults;
 use super::millis;
-use crate::api::{AttentionItem, LiveRegionState};
+use crate::api::{AttentionItem, CertificateRow, LiveRegionState};
 use crate::consensus::MemberStatus;
 use crate::regions::{EdgeReports, RecentReports};
 
@@ -22,11 +23,21 @@ const FIRST_REPORT_GRACE: Duration = Duration::from_secs(5);
 pub(crate) struct MeshSnapshot {
     /// The problems that are open.
     pub(crate) problems: Arc<[AttentionItem]>,
+    pub(crate) level: u16,
+    /// The members and the listed edges.
+    pub(crate) nodes: BTreeMap<Name, NodeAddr>,
+    /// The edges whose spending a restored ledger waits for.
+    pub(crate) awaited_edges: Vec<Name>,
+    /// The certificates that central orders through ACME.
+    pub(crate) certificates: Vec<CertificateRow>,
+    /// The validity of the nodes' certificates, if central renews them.
+    pub(crate) node_validity: Option<Duration>,
     /// Why the leader cannot write usage to ClickHouse.
     pub(crate) usage_failure: Option<String>,
     pub(crate) now: Mono,
     pub(crate) at: WallMs,
     pub(crate) mesh: Name,
+    pub(crate) setup: MeshSetup,
     pub(crate) node: Name,
     pub(crate) has_majority: bool,
     pub(crate) leader: Option<NodeId>,
@@ -40,10 +51,23 @@ pub(crate) struct MeshSnapshot {
     pub(crate) reports: EdgeReports,
     /// How long this node has run without a pause.
     pub(crate) listening: Duration,
-    /// The models whose requests often fail, each with the share that failed.
-    pub(crate) failing_models: Vec<(ModelName, f64)>,
+    pub(crate) placed: Arc<crate::regions::PlacedModels>,
+    /// The recent changes of the configuration, newest first.
+    pub(crate) edits: Vec<Arc<central_core::EpochRecord>>,
     pub(crate) config_problems: crate::config_health::ConfigProblems,
     pub(crate) checks: CheckResults,
+}
+
+/// The settings outside the catalog that can call for a notice.
+#[derive(Debug, Default)]
+pub(crate) struct MeshSetup {
+    /// Whether each edge counts the limits without a scope by itself.
+    pub(crate) has_limits_per_edge: bool,
+    pub(crate) store_phase: central_core::usage_store::StorePhase,
+    /// Whether this node's settings name ClickHouse as the store.
+    pub(crate) has_clickhouse_store: bool,
+    /// Filled only for the list of problems.
+    pub(crate) webhooks: Vec<crate::api::WebhookRow>,
 }
 
 /// An edge that has registered and not shut down.

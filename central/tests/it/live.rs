@@ -112,6 +112,7 @@ async fn one_summary_has_its_checks_and_bad_parameters_are_named() {
         ("/v1/live/events?tenant=gone", StatusCode::NOT_FOUND, "no tenant is named gone"),
         ("/v1/live?tenant=%3Cb%3E", StatusCode::BAD_REQUEST, "tenant: may not contain"),
         ("/v1/live?region=eu", StatusCode::BAD_REQUEST, "the only parameters are"),
+        ("/v1/problems?history=1", StatusCode::BAD_REQUEST, "true or false"),
         ("/v1/live/series?range=week", StatusCode::BAD_REQUEST, "hour or day"),
         ("/v1/live/series?since=-1", StatusCode::BAD_REQUEST, "Unix milliseconds"),
     ] {

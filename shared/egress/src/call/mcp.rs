@@ -203,7 +203,10 @@ impl UpstreamAttempt<'_> {
         } else {
             let body = self.read_all(&mut reader, MAX_MESSAGE_BYTES).await?;
             progress.first_byte = reader.source.first_byte();
-            reader.source.permit.set_health(HealthSignal::Good);
+            // A refusal must not clear the suspension of a key.
+            if head.status.as_u16() != 403 {
+                reader.source.permit.set_health(HealthSignal::Good);
+            }
             reader.source.finish();
             // The original counts in the memory budget, so it is kept unless it has a secret.
             let masked = auth.map(|auth| auth.mask_secrets(&body)).filter(|masked| *masked != body);

@@ -462,6 +462,7 @@ fn to_central() -> Vec<ToCentral> {
             open_files: None.into(),
             unknown_counters: Vec::new().into(),
             oldest_write_age_s: 0.into(),
+            certificates: wire::control::CertificateExpiries::default().into(),
         }),
         ToCentral::Bye,
     ]
@@ -595,6 +596,7 @@ fn call_head() -> CallHead {
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
         may_retain: base::Since::default(),
+        credential: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

@@ -12,6 +12,7 @@ use upstream::{
 use wire::call::ServeAt;
 
 use super::{UpstreamInstance, jitter};
+use crate::credential::client;
 use crate::pool::EgressState;
 use crate::pool::provider::KeyPermit;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
@@ -28,6 +29,7 @@ pub(crate) struct InstancePermit {
     /// `None` if the call is exempt from the instance's limits.
     ticket: Option<InstanceTicket>,
     key: Option<KeyPermit>,
+    client_credential: Option<Credential>,
     /// Set if other nodes share the limits of the instance or the key.
     share: Option<Box<SharePermit>>,
     health: HealthSignal,
@@ -106,6 +108,7 @@ impl InstancePermit {
             shared,
             ticket,
             key,
+            client_credential: client::of_call(request.call),
             share,
             health: HealthSignal::Unknown,
             replica_ticket: Some(replica_ticket),
@@ -311,9 +314,13 @@ impl InstancePermit {
         self.key.as_ref().map(KeyPermit::name)
     }
 
-    /// The credential to authenticate with: the key's, or else the replica's.
+    /// The credential to authenticate with: the key's, the client's, or else the replica's.
     pub(crate) fn credential(&self) -> Option<&Credential> {
-        self.key.as_ref().map(KeyPermit::credential).or(self.instance.spec.credential.as_ref())
+        self.key.as_ref().map(KeyPermit::credential).or(self.client_credential.as_ref()).or(self
+            .instance
+            .spec
+            .credential
+            .as_ref())
     }
 
     /// Records that the response started. This counts as a success for the circuit breaker.
@@ -338,6 +345,9 @@ impl InstancePermit {
         self.first_token = ModelSpeed::from_measured(self.instance.spec.serving.speed)
             .estimate_first_token(elapsed, usage.as_ref());
         if let Some(usage) = usage {
+            if !self.is_probe && !self.only_tokenizes {
+                self.instance.time_answer(elapsed, &usage, now);
+            }
             let tokens = usage.input.saturating_add(usage.output);
             if let Some(ticket) = &mut self.ticket {
                 self.instance.runtime.state.lock().settle(ticket, tokens.0);
