@@ -339,6 +339,13 @@ mod tests {
     }
 
     #[test]
+    fn a_problem_keeps_its_encoding_and_needs_level_four() {
+        let condition = Condition::Problem(Only("{}".to_owned()));
+        assert_eq!(wire::codec::encode(&condition).unwrap().to_vec(), b"\xff\x04\x06\x02{}");
+        assert!(wire::codec::encode_at(&condition, 3).is_err());
+    }
+
+    #[test]
     fn events_about_problems_displace_only_each_other() {
         let mut state = EventState::default();
         let mut changes = lost(MAX_PROBLEM_EVENTS + 2);

@@ -90,6 +90,7 @@ fn of_disk(mesh: &MeshSnapshot, node: &Name, finding: Finding) -> Finding {
     }
     "Central has no majority without it, so changes are refused and strict budgets run out of credit."
         .clone_into(&mut finding.item.effect);
+    finding.depends_on.clear();
     finding.critical_if(true).open_after(ELECTION_TIME).explains([Component::Log, Component::Majority])
 }
 
