@@ -39,6 +39,37 @@ fn missing_tokenizers() {
 }
 
 #[test]
+fn target_report() {
+    use wire::regions::{
+        FailureSample, OutcomeCounts, OutcomeSubject, ReplicaDelay, SilentModel, TargetReport,
+        UpstreamFailure,
+    };
+
+    let provider = || "p".parse().unwrap();
+    let model = || "m".parse().unwrap();
+    let upstream = Some(UpstreamFailure { status: Some(500), message: "x".to_owned(), is_of_key: true });
+    let sample = Some(FailureSample {
+        code: Code::InvalidRequest,
+        tenant: "t".parse().ok(),
+        model: Some(model()),
+        upstream,
+    });
+    let counts = OutcomeCounts { answered: 1, failed: 2, refused: 3, sample };
+    let report = TargetReport {
+        outcomes: vec![(OutcomeSubject::Hosted { provider: provider(), model: model() }, counts)],
+        silent: vec![SilentModel { provider: provider(), model: model(), silent_s: 4, has_failover: false }],
+        delays: vec![ReplicaDelay {
+            model: model(),
+            replica: "r".parse().unwrap(),
+            delay_ms: 5,
+            is_silent: true,
+        }],
+        queued: [(model(), 6)].into(),
+    };
+    golden("target-report", &report);
+}
+
+#[test]
 fn key_pauses() {
     let provider = "p".parse().unwrap();
     let key = "k".parse().unwrap();
