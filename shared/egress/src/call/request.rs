@@ -8,7 +8,7 @@ use wire::call::CallHead;
 use wire::catalog::{BalancePolicy, Operation, Transport};
 
 use crate::call::{api, headers, mcp};
-use crate::credential::RequestAuth;
+use crate::credential::{RequestAuth, client};
 use crate::pool::instance::UpstreamInstance;
 
 /// The room for the headers that the gateway and hyper add.
@@ -45,6 +45,9 @@ pub(crate) fn build(
     match call.mcp() {
         Some(message) => mcp::add_headers(message, headers)?,
         None => copy_client_headers(call, headers),
+    }
+    if let Some(sent) = &call.credential.0 {
+        client::add_account_headers(&sent.credential, headers)?;
     }
     headers::add_request_id(call.request, headers);
     if call.passthrough().is_none() && !headers.contains_key(CONTENT_TYPE) {
@@ -118,8 +121,10 @@ fn request_line(
 /// Applies the allowlist again instead of trusting the forwarding node to have done so.
 fn copy_client_headers(call: &CallHead, headers: &mut HeaderMap) {
     for (name, value) in &call.headers {
+        let is_of_route = call.passthrough().is_some() && super::passthrough::is_request_header(name);
+        let parsed = if is_of_route { name.parse().ok() } else { headers::upstream_name(name) };
         if api::accepts_header(call.dialect, name)
-            && let (Some(name), Ok(value)) = (headers::upstream_name(name), HeaderValue::from_bytes(value))
+            && let (Some(name), Ok(value)) = (parsed, HeaderValue::from_bytes(value))
         {
             headers.append(name, value);
         }

@@ -5,13 +5,14 @@ mod learning;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Priority, RequestId, TenantName, Usage};
+use base::{Mono, Name, Priority, RequestId, ServiceTier, TenantName, Usage};
 use upstream::{
     BreakerOutcome, HealthSignal, InstanceTicket, ModelSpeed, ReplicaBalancer, ReplicaTicket, TripReason,
 };
 use wire::call::ServeAt;
 
 use super::{UpstreamInstance, jitter};
+use crate::credential::client;
 use crate::pool::EgressState;
 use crate::pool::provider::KeyPermit;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
@@ -28,6 +29,7 @@ pub(crate) struct InstancePermit {
     /// `None` if the call is exempt from the instance's limits.
     ticket: Option<InstanceTicket>,
     key: Option<KeyPermit>,
+    client_credential: Option<Credential>,
     /// Set if other nodes share the limits of the instance or the key.
     share: Option<Box<SharePermit>>,
     health: HealthSignal,
@@ -49,6 +51,8 @@ pub(crate) struct InstancePermit {
     tenant: TenantName,
     priority: Priority,
     request: RequestId,
+    /// The tier of a batch's line.
+    batch_line: Option<ServiceTier>,
     /// Whether the edge has made earlier attempts for the request.
     is_repeat: bool,
     /// Whether a busy server has refused the call before.
@@ -104,6 +108,7 @@ impl InstancePermit {
             shared,
             ticket,
             key,
+            client_credential: client::of_call(request.call),
             share,
             health: HealthSignal::Unknown,
             replica_ticket: Some(replica_ticket),
@@ -118,6 +123,7 @@ impl InstancePermit {
             tenant: request.call.tenant.clone(),
             priority: request.call.priority,
             request: request.call.request,
+            batch_line: request.call.batch_line.0,
             is_repeat: request.call.attempt > 1,
             was_refused: request.tried.refusals > 0,
             is_sent: false,
@@ -167,8 +173,23 @@ impl InstancePermit {
         self.is_sent = true;
     }
 
+    /// The `flex` tier is slow, and refuses calls while the standard one serves them.
+    fn is_flex(&self) -> bool {
+        self.batch_line == Some(ServiceTier::Flex)
+    }
+
+    /// Whether the upstream has only slowed a batch down. The batch backs off, so other calls need not.
+    fn is_batch_pushback(&self) -> bool {
+        let is_unavailable = matches!(
+            self.health,
+            HealthSignal::Failed | HealthSignal::TimedOut | HealthSignal::Overloaded(_)
+        );
+        (self.batch_line.is_some() && matches!(self.health, HealthSignal::RateLimited(_)))
+            || (self.is_flex() && self.is_sent && is_unavailable)
+    }
+
     fn success_outcome(&self, now: Mono) -> BreakerOutcome {
-        BreakerOutcome::Responded(match (self.is_probe, self.is_prompt) {
+        BreakerOutcome::Responded(match (self.is_probe || self.is_flex(), self.is_prompt) {
             (true, _) => Duration::ZERO,
             (false, true) => now.since(self.started),
             (false, false) => self.first_token,
@@ -204,8 +225,9 @@ impl InstancePermit {
     ) -> Option<BreakerOutcome> {
         let spec = &self.instance.spec;
         let index = self.instance.index();
-        let was_abandoned =
-            !self.has_response && now >= self.started + Duration::from_millis(spec.serving.slow_ms.into());
+        let was_abandoned = !self.has_response
+            && !self.is_flex()
+            && now >= self.started + Duration::from_millis(spec.serving.slow_ms.into());
         // The queue of a full server can hold calls whose clients have left.
         let may_queue = self.may_queue || (self.is_probe && replicas.learned_limit(index, now).is_some());
         let failures = &mut replicas.tenant_failures;
@@ -292,9 +314,13 @@ impl InstancePermit {
         self.key.as_ref().map(KeyPermit::name)
     }
 
-    /// The credential to authenticate with: the key's, or else the replica's.
+    /// The credential to authenticate with: the key's, the client's, or else the replica's.
     pub(crate) fn credential(&self) -> Option<&Credential> {
-        self.key.as_ref().map(KeyPermit::credential).or(self.instance.spec.credential.as_ref())
+        self.key.as_ref().map(KeyPermit::credential).or(self.client_credential.as_ref()).or(self
+            .instance
+            .spec
+            .credential
+            .as_ref())
     }
 
     /// Records that the response started. This counts as a success for the circuit breaker.
@@ -343,6 +369,9 @@ impl InstancePermit {
 impl Drop for InstancePermit {
     fn drop(&mut self) {
         let now = self.shared.host.now();
+        if self.is_batch_pushback() {
+            self.health = HealthSignal::Unknown;
+        }
         if let Some(name) = self.matched_name.filter(|_| self.is_sent) {
             self.health = self.shared.served_names.signal(
                 name,
