@@ -150,6 +150,12 @@ pub fn resolve(
     let located = problems.map(|problem| parsed.locate(&mistakes::with_missing_price(problem, &next)));
     let faults: Vec<SettingError> = refusals.into_iter().chain(located).collect();
     let has_models = parsed.owners.keys().any(|id| matches!(id, ObjectId::Model(_) | ObjectId::Provider(_)));
+    let named: Vec<_> = parsed
+        .owners
+        .keys()
+        .filter(|id| matches!(id, ObjectId::Route(_) | ObjectId::Tenant(_)))
+        .cloned()
+        .collect();
     drop(parsed);
     let changes = current.changes_to(&next);
     let mut plan = ChangePlan {
@@ -166,7 +172,7 @@ pub fn resolve(
         plan.notes.extend(facts::newer_note(&next, context.level));
     }
     if changes.is_empty() && faults.is_empty() {
-        plan.notes.extend(destinations::notes(&next));
+        plan.notes.extend(destinations::notes(&next, &named));
     }
     ResolvedChange { plan, changes, credentials, faults, next }
 }

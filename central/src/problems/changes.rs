@@ -102,6 +102,13 @@ pub(super) fn is_changed_since(
         .edits
         .iter()
         .filter(|record| mesh.at.since(record.at) <= mesh.now.since(failed_at) + PROPAGATION);
+    // Only its note shows that a change replaced a credential.
+    let names_credential = |note: &str| {
+        note.contains("credential") && note.split([' ', ',', ';']).any(|word| word == provider.as_str())
+    };
+    if model.is_none() && later.clone().any(|record| names_credential(&record.note)) {
+        return true;
+    }
     later.flat_map(|record| &record.back).any(|change| match change {
         Change::Put(CatalogObject::Provider(old)) => old.name == *provider,
         Change::Put(CatalogObject::Model(old)) => models.contains(&old.name),

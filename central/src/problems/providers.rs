@@ -151,7 +151,9 @@ fn keys(mesh: &MeshSnapshot, failing: &[FailingName<'_>]) -> Vec<Finding> {
     for (subject, episode) in mesh.reports.outcomes.episodes() {
         if let OutcomeSubject::Key { provider, key } = subject
             && episode.answers_in_a_row == 0
-            && !is_changed_since(mesh, provider, None, episode.failed_at)
+            && (!is_changed_since(mesh, provider, None, episode.failed_at)
+                || suspended()
+                    .any(|row| row.provider == *provider && row.key == *key && row.suspended_ms.is_some()))
         {
             rejected.insert((provider, key), Some(&episode.sample));
         }

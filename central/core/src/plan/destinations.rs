@@ -7,7 +7,7 @@ use base::ModelName;
 use rules::{RuleSet, effective_rules, rated_models, wrapped_model};
 use wire::catalog::policy::provider_tools::ProviderTool;
 use wire::catalog::policy::rule::{Rule, RuleException};
-use wire::catalog::{Catalog, CatalogObject, Model, Operation, Route, RouteTarget, Tenant};
+use wire::catalog::{Catalog, CatalogObject, Model, ObjectId, Operation, Route, RouteTarget, Tenant};
 
 use super::rules::{RuleWarnings, effect, is_listed};
 use super::warnings::list_names;
@@ -26,18 +26,24 @@ pub(super) struct DestinationWarnings<'a> {
     has_realtime: bool,
 }
 
-/// The warnings of a whole configuration, so that unchanged files show them too.
-pub(super) fn notes(catalog: &Catalog) -> Vec<String> {
+/// The warnings of the `named` routes and tenants, so that unchanged files show them too.
+pub(super) fn notes(catalog: &Catalog, named: &[ObjectId]) -> Vec<String> {
     let all = DestinationWarnings::new(catalog);
     let mut of_keys = RuleWarnings::default();
-    let routes = catalog.routes.values().flat_map(|route| {
+    let routes = named
+        .iter()
+        .filter_map(|id| if let ObjectId::Route(name) = id { catalog.routes.get(name) } else { None });
+    let routes = routes.flat_map(|route| {
         let mut found = all.of_route(route);
         if !route.policy.rules.rules.is_empty() {
             found.extend(of_keys.of_route(route, catalog));
         }
         found.into_iter().map(move |warning| format!("route {}: {warning}", route.name))
     });
-    let tenants = catalog.tenants.values().flat_map(|tenant| {
+    let tenants = named
+        .iter()
+        .filter_map(|id| if let ObjectId::Tenant(name) = id { catalog.tenants.get(name) } else { None });
+    let tenants = tenants.flat_map(|tenant| {
         all.of_tenant(tenant).into_iter().map(move |warning| format!("tenant {}: {warning}", tenant.name))
     });
     let mut notes: Vec<_> = routes.chain(tenants).take(MAX_NOTES + 1).collect();

@@ -104,6 +104,15 @@ fn an_upgrade_changes_no_price_until_the_latest_are_asked_for() {
 }
 
 #[test]
+fn an_unchanged_file_warns_only_of_its_own_objects() {
+    let provider = "providers: [{name: p, preset: openai, credential: x}]";
+    let tenant = "tenants: [{name: t, residency: [eu]}]";
+    let catalog = applied(&Catalog::default(), &format!("{provider}\n{tenant}"));
+    let warns = |text| plan(&catalog, text, 3).plan.notes.concat().contains("provider_tools");
+    assert_eq!([provider, tenant].map(warns), [false, true]);
+}
+
+#[test]
 fn a_model_from_below_level_3_stays_without_facts() {
     let text = "providers: [{name: p, preset: openai, credential: x}]\nmodels: [{name: gpt-4o, provider: p}]";
     let old = Catalog::clone(&plan(&Catalog::default(), text, 2).next);
