@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use base::{KeyHash, Mono, RegionName, WallMs};
+use base::{KeyHash, Mono, RegionName, UserHash, WallMs};
 use edge_core::plan::{ResolvedRoute, RouteTable};
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
@@ -61,6 +61,8 @@ pub(crate) enum AuthError {
     Paused,
     #[error("the key has expired")]
     Expired,
+    #[error("the personal key has lapsed")]
+    Lapsed,
     /// A rotation replaced the secret, and its overlap is over.
     #[error("the secret was replaced")]
     Replaced,
@@ -226,7 +228,8 @@ impl Caller {
 
     /// The owner of the objects that the caller stores and may use, in every API.
     pub(crate) fn owner(&self) -> ObjectOwner {
-        let user = self.external.and_then(|external| Some((external.subject, external.user?)));
+        let user =
+            self.end_user().map(|user| (self.external.map_or(user.0, |external| external.subject), user));
         let id = (self.principal.tenant.clone(), self.principal.app.clone());
         let later =
             self.snapshot.catalog().apps.get(&id).filter(|app| app.generation.0 != 0).and_then(|app| {
@@ -236,9 +239,14 @@ impl Caller {
         ObjectOwner { tenant: self.principal.tenant_id.clone(), app: later.unwrap_or(id.1), user }
     }
 
-    /// Whether a token names the end user, who then owns objects apart from the app's other users.
+    /// The end user that the token or the personal key names. The client cannot name another.
+    pub(crate) fn end_user(&self) -> Option<UserHash> {
+        self.principal.person.as_ref().map(|person| person.user).or_else(|| self.external?.user)
+    }
+
+    /// Whether the credential names the end user, who then owns objects apart from the app's other users.
     pub(crate) fn is_end_user(&self) -> bool {
-        self.external.is_some_and(|external| external.user.is_some())
+        self.end_user().is_some()
     }
 
     /// Whether the providers' accounts may hold objects of another tenant, or of an earlier one of this name.
@@ -280,7 +288,11 @@ pub(crate) fn identify(
         Some(principal)
             if principal.valid_until.is_some_and(|end| wall() >= end && !base::mutant!(ExpiryIgnored)) =>
         {
-            Err(if principal.is_replaced { AuthError::Replaced } else { AuthError::Expired })
+            Err(match &principal.person {
+                Some(person) if principal.valid_until == Some(person.lapses) => AuthError::Lapsed,
+                _other if principal.is_replaced => AuthError::Replaced,
+                _other => AuthError::Expired,
+            })
         }
         Some(principal) if principal.paused && !base::mutant!(PauseIgnored) => Err(AuthError::Paused),
         Some(principal) if age > principal.max_stale => Err(AuthError::Stale),

@@ -30,6 +30,7 @@ fn ledger() -> (Ledger, Vec<(Name, Incarnation)>) {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         });
     }
     let mut edges = Vec::new();

@@ -7,6 +7,7 @@
 mod expiries;
 mod mint;
 mod owners;
+pub mod personal;
 mod records;
 
 use std::collections::BTreeSet;

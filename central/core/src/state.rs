@@ -83,6 +83,7 @@ pub struct ReplicatedState {
     compacted: Since<3, Option<LogMs>>,
     deleted_apps: Since<3, crate::tenants::apps::DeletedApps>,
     renamed_regions: Since<4, BTreeMap<base::RegionName, base::RegionName>>,
+    imposed: Since<4, crate::access::ImposedRestrictions>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -494,7 +495,11 @@ impl ReplicatedState {
                 issuer.is_none_or(|issuer| issuer.sign_in.is_none() || issuer.deny.has_user(subject, email))
             }
             Principal::Token(token) => self.is_barred(&token.creator),
-            Principal::Key(name) => self.catalog().keys.get(name).is_none_or(|key| key.revoked),
+            Principal::Key(name) => self
+                .catalog()
+                .keys
+                .get(name)
+                .is_none_or(|key| key.revoked || self.catalog().excludes_holder(key)),
         }
     }
 

@@ -37,6 +37,7 @@ mod models;
 mod network;
 mod overrides;
 mod passthrough;
+mod personal;
 mod placement;
 mod presets;
 pub(crate) mod prices;
@@ -340,7 +341,7 @@ fn declaration(kind: ObjectKind) -> (&'static [Field], ReadObject) {
     use CatalogObject as Object;
     match kind {
         ObjectKind::Tenant => (Tenant::FIELDS, |of, _| principals::tenant(of).map(Object::Tenant)),
-        ObjectKind::App => (App::FIELDS, |of, _| principals::app(of).map(Object::App)),
+        ObjectKind::App => (App::FIELDS, |of, file| principals::app(of, file.current).map(Object::App)),
         ObjectKind::Key => (Key::FIELDS, |of, context| keys::read(of, context).map(Object::Key)),
         ObjectKind::Provider => {
             (Provider::FIELDS, |of, context| providers::read(of, context).map(Object::from))

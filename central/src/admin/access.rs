@@ -71,7 +71,14 @@ impl AdminState {
                 .collect()
         });
         let indexed = self.consensus.read(|state| state.indexed_catalog().clone());
-        ChangeAuthority { principal: by.principal.clone(), grants: by.grants_in(current), revoked, indexed }
+        let imposed = self.consensus.read(|state| state.imposed().clone());
+        ChangeAuthority {
+            principal: by.principal.clone(),
+            grants: by.grants_in(current),
+            revoked,
+            indexed,
+            imposed,
+        }
     }
 
     /// Authorizes a change that no file describes.

@@ -126,6 +126,7 @@ mod tests {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         }
     }
 }

@@ -67,7 +67,7 @@ pub(super) fn describe(budget: &Budget, used: &Utilization, level: u16) -> Strin
 pub(super) fn event_data(budget: &Budget, used: &Utilization, more: Value) -> Value {
     let mut data = json!({
         "budget": budget.name, "scope": crate::status::scope(&budget.scope), "unit": budget.unit.as_str(),
-        "limit": budget.limit.0, "burst": is_rolling(budget).then_some(used.capacity.0),
+        "limit": budget.limit_of(used.account.user()).0, "burst": is_rolling(budget).then_some(used.capacity.0),
         "window_start": used.window.0, "window_end": budget.window_end(used.window),
     });
     if let (Value::Object(fields), Value::Object(more)) = (&mut data, more) {

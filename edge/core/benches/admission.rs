@@ -54,6 +54,7 @@ fn funded() -> Wallet {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         };
         ledger.set_budget(&budget);
         budgets.insert(budget.name.clone(), budget);

@@ -32,7 +32,7 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
     let caller = endpoint.caller()?;
     let principal = caller.principal();
     let attribution = headers::parse_attribution(&endpoint.head.headers)?;
-    let user = caller.external().and_then(|external| external.user).map_or(attribution.user, |user| user.0);
+    let user = caller.end_user().map_or(attribution.user, |user| user.0);
     let of_scenario = attribution.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
     let budgets: Vec<_> = principal.budgets.iter().chain(of_scenario.into_iter().flatten()).collect();
     let accounts: Vec<BudgetId> = budgets
@@ -62,7 +62,7 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
         "tenant": principal.tenant,
         "app": principal.app,
         "expires_at": expires.map(seconds),
-        "models": key.and_then(|key| key.models.as_ref()),
+        "models": key.and_then(|key| caller.snapshot().catalog().models_of(key)),
         "edge": edge.node.name,
         "central_reachable": is_reachable,
         "limits": limits_json(edge, &caller),
@@ -87,6 +87,7 @@ async fn ask_central(edge: &Edge, accounts: Vec<BudgetId>) -> SpendReply {
 }
 
 fn budget_json(edge: &Edge, budget: &Budget, account: BudgetId) -> Value {
+    let limit = budget.limit_of(account.user());
     let known = edge.budgets.known_spend(budget, account);
     let spent = known.map(|(spent, _age)| spent);
     let shown = |amount: Amount| match budget.unit {
@@ -103,9 +104,9 @@ fn budget_json(edge: &Edge, budget: &Budget, account: BudgetId) -> Value {
         "mode": if budget.mode == BudgetMode::Strict { "strict" } else { "soft" },
         "unit": budget.unit.as_str(),
         "window": window,
-        "limit": shown(budget.limit),
+        "limit": shown(limit),
         "spent": spent.map(shown),
-        "remaining": spent.map(|spent| shown(Amount(budget.limit.0.saturating_sub(spent.0)))),
+        "remaining": spent.map(|spent| shown(limit.saturating_sub(spent))),
         "resets_at": budget.window_end(budget.window_at(edge.host.wall())).map(seconds),
         "age_ms": known.map(|(_spent, age)| millis(age)),
     })

@@ -444,6 +444,7 @@ fn budgets(limit: u64) -> BTreeMap<Name, Budget> {
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     };
     [(name, budget)].into()
 }

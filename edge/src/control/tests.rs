@@ -154,6 +154,7 @@ impl Central {
                 thresholds: Vec::new(),
                 horizon_ms: 60_000,
                 credit: base::Since::default(),
+                user_limits: base::Since::default(),
             }),
         ];
         let change = CatalogChange {

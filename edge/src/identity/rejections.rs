@@ -33,6 +33,10 @@ impl From<AuthError> for Rejection {
             AuthError::Expired => {
                 Self::new(Code::InvalidKey, "The API key has expired. Ask your operator for a new one.")
             }
+            AuthError::Lapsed => Self::new(
+                Code::InvalidKey,
+                "The personal key has lapsed. To renew it, sign in to the console, or run `portolan auth login`.",
+            ),
             AuthError::Replaced => Self::new(
                 Code::InvalidKey,
                 "The API key was rotated, and this secret has ended. Use the new secret.",

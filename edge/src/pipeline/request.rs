@@ -62,9 +62,9 @@ pub(crate) trait PolicyReport: fmt::Debug + Send + Sync {
 }
 
 impl CallRequest {
-    /// Attributes the call to the end user that its JWT names, whatever its headers name.
+    /// Attributes the call to the end user that its JWT or personal key names, whatever its headers name.
     pub(crate) fn attribute_to_token_user(&mut self) {
-        if let Some(user) = self.caller.external().and_then(|external| external.user) {
+        if let Some(user) = self.caller.end_user() {
             self.arrival.attribution.user = user.0;
         }
     }

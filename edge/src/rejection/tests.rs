@@ -76,6 +76,7 @@ async fn exceeded(spent: u64, most: u64) -> String {
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     };
     let limit = budget.limit;
     let spent = Amount(spent);

@@ -145,6 +145,7 @@ fn own_caller() -> [CatalogObject; 3] {
             limits,
             policy: Since::default(),
             generation: Since(0),
+            personal_keys: Since(None),
         }),
         CatalogObject::Key(Key {
             name: name.clone(),

@@ -10,7 +10,7 @@ use edge_core::limits::Limiter;
 use runtime::Lock;
 use wire::attributes::Attributes;
 use wire::catalog::policy::CallerPolicy;
-use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
+use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, Person, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
 
 use super::external::{ExternalPrincipals, apps_of};
@@ -60,6 +60,8 @@ pub struct Principal {
     pub scenarios: Arc<ScenarioBudgets>,
     /// The settings of a caller without an API key. A configured key of the same name has no bearing on it.
     pub(crate) external_key: Option<Arc<Key>>,
+    /// The holder of a personal key.
+    pub(crate) person: Option<Arc<Person>>,
     /// Set if a guardrail makes the call, to this moderation model.
     pub(crate) guard_model: Option<ModelName>,
     /// Whether the gateway makes the call for a guardrail or a shadow. Its content is checked as the client's.
@@ -98,6 +100,7 @@ impl Principal {
             key_limiter: unlimited(),
             budgets,
             scenarios: Arc::default(),
+            person: None,
             external_key: None,
             guard_model: None,
             is_internal: true,
@@ -118,6 +121,7 @@ impl Principal {
             weight: self.weight,
             steering: Arc::clone(&self.steering),
             scenarios: Arc::clone(&self.scenarios),
+            person: self.person.clone(),
             external_key: self.external_key.clone(),
             guard_model: Some(model.clone()),
             ..Self::of_mesh(self.priority, self.budgets.clone())
@@ -205,8 +209,18 @@ impl PrincipalIndex {
             set_limiter(&mut next.app_limiters, app.key, app.new.map(|new| new.limits), now);
             let [before, after] = [app.old, app.new]
                 .map(|form| form?.policy.0.as_ref().filter(|policy| is_compiled_into_keys(policy)));
-            if before != after {
+            let [old_terms, new_terms] = [app.old, app.new].map(|form| form?.personal_keys.0.as_ref());
+            if before != after || old_terms != new_terms {
                 affected.tenants.insert(&app.key.0);
+            }
+        }
+        for issuer in old.issuers.0.diff(&new.issuers.0) {
+            let [before, after] =
+                [issuer.old, issuer.new].map(|form| form.map(|one| (&one.deny, one.sign_in.is_some())));
+            if before != after {
+                affected.tenants.extend(
+                    new.apps.values().filter(|app| app.personal_keys.is_some()).map(|app| &app.tenant),
+                );
             }
         }
         for key in old.keys.diff(&new.keys) {
@@ -256,7 +270,7 @@ impl PrincipalIndex {
     /// Both secrets of a rotated key share its limiters and budgets.
     fn add_secrets(&mut self, key: &Key, principal: Principal) {
         if let Some(previous) = key.previous() {
-            let until = key.expires().map_or(previous.until, |expires| expires.min(previous.until));
+            let until = key.valid_until().map_or(previous.until, |expires| expires.min(previous.until));
             let replaced = Principal { valid_until: Some(until), is_replaced: true, ..principal.clone() };
             self.by_hash.insert(previous.hash, Arc::new(replaced));
         }
@@ -335,9 +349,10 @@ impl PrincipalIndex {
             tenant_id: tenant.id(),
             app: key.app.clone(),
             key: key.name.clone(),
-            revoked: key.revoked,
-            paused: key.is_paused(),
-            valid_until: key.expires(),
+            revoked: key.revoked || catalog.excludes_holder(key),
+            paused: key.is_paused()
+                || (key.person().is_some() && app.personal_keys.iter().any(|terms| terms.paused)),
+            valid_until: key.valid_until(),
             is_replaced: false,
             debug: key.debug,
             allows_shadow: tenant.policy.allows_shadow,
@@ -356,6 +371,7 @@ impl PrincipalIndex {
             key_limiter,
             budgets: self.paying_budgets(key),
             scenarios: self.scenarios.get(&key.tenant).cloned().unwrap_or_default(),
+            person: key.lifecycle.as_ref().and_then(|lifecycle| lifecycle.person.0.clone()),
             external_key: None,
             guard_model: None,
             is_internal: false,
@@ -365,7 +381,7 @@ impl PrincipalIndex {
                 .flat_map(|policy| &policy.guardrails)
                 .cloned()
                 .collect(),
-            models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
+            models: catalog.models_of(key).map(|models| models.iter().cloned().collect()),
             attributes: OnceLock::new(),
         };
         principal.name_limiters();

@@ -94,6 +94,7 @@ fn base() -> Catalog {
             limits: Limits::default(),
             policy: base::Since::default(),
             generation: base::Since(0),
+            personal_keys: base::Since(None),
         };
         catalog.apply(tenant(name, 1));
         catalog.apply(Change::Put(CatalogObject::App(app)));

@@ -93,6 +93,7 @@ fn catalog() -> Catalog {
             limits,
             policy: base::Since::default(),
             generation: base::Since(0),
+            personal_keys: base::Since(None),
         },
     );
     catalog.keys.insert(
@@ -127,6 +128,7 @@ fn catalog() -> Catalog {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         };
         catalog.budgets.insert(name, budget);
     }

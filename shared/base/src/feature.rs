@@ -146,6 +146,8 @@ features! {
     PartialRollback = 4,
     /// A region can be renamed.
     RegionRename = 4,
+    /// The state records the restrictions that operators set on tenants' objects.
+    ImposedRestrictions = 4,
 }
 
 impl Feature {

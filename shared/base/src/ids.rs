@@ -248,6 +248,12 @@ impl UserHash {
         let first = sha256.first_chunk::<8>().copied().unwrap_or_default();
         Self(u64::from_be_bytes(first) | (1 << 63))
     }
+
+    /// From the SHA-256 of a person's issuer and subject. Its highest bits are 01, so no name that a client sends has it.
+    #[must_use]
+    pub fn of_person(sha256: &[u8]) -> Self {
+        Self(Self::of_digest(sha256).0 >> 1)
+    }
 }
 
 impl fmt::Display for UserHash {

@@ -33,6 +33,7 @@ mod object;
 mod operation;
 mod overrides;
 mod owner;
+mod personal;
 pub mod policy;
 mod pricing;
 mod profile;
@@ -63,6 +64,7 @@ pub use object::{CatalogObject, Change, ObjectId, ObjectKind};
 pub use operation::Operation;
 pub use overrides::RequestOverrides;
 pub use owner::Owner;
+pub use personal::{PERSONAL_APP, Person, PersonalKeys};
 pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
 pub use profile::UpstreamProfile;
 pub use prompt::{Prompt, PromptRef};
@@ -137,6 +139,9 @@ pub struct App {
     /// Tells it from earlier apps of its name, as [`base::TenantId::generation`] does. Central assigns it.
     #[serde(default)]
     pub generation: base::Since<3, u64>,
+    /// Set if people mint their own keys of this app.
+    #[serde(default)]
+    pub personal_keys: base::Since<4, Option<Arc<PersonalKeys>>>,
 }
 
 /// An API key (virtual key). Only the hash of its secret is stored.

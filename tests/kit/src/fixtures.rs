@@ -48,6 +48,7 @@ pub fn catalog() -> Catalog {
         limits,
         policy: base::Since::default(),
         generation: base::Since(0),
+        personal_keys: base::Since(None),
     };
     catalog.apps.insert((tenant.clone(), app.name.clone()), app);
     for (name, secret, revoked) in [("k1", "sk-test", false), ("k2", "sk-revoked", true)] {
@@ -126,6 +127,7 @@ pub fn budget(name: &str, unit: Unit) -> Budget {
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     }
 }
 

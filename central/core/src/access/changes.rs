@@ -54,6 +54,8 @@ pub struct ChangeAuthority {
     pub revoked: BTreeSet<Name>,
     /// The current or a slightly newer configuration, for its indexes.
     pub indexed: IndexedCatalog,
+    /// As of that configuration or later.
+    pub imposed: super::ImposedRestrictions,
 }
 
 impl ChangeAuthority {
@@ -113,6 +115,7 @@ impl ChangeAuthority {
         match old {
             Some(old) if is_visible(&self.reach(), current, &old) => {
                 self.check_ownership(current, &old)?;
+                self.imposed.check(&old, next)?;
                 tenant_admin::check_narrows((current, &old), (next, new.as_ref()))
             }
             Some(_hidden) if new.is_some() => {

@@ -86,13 +86,20 @@ impl Principal {
         }
     }
 
-    /// The principal without the groups that no binding of `catalog` names.
+    /// The principal without the groups that neither a binding nor `personal_keys` names.
     #[must_use]
     pub fn with_bound_groups(&self, catalog: &Catalog) -> Self {
         let mut principal = self.clone();
         if let Self::User { groups, .. } = &mut principal {
-            groups
-                .retain(|group| catalog.role_bindings.values().any(|binding| binding.groups.contains(group)));
+            let of_terms =
+                crate::keys::personal::all_terms(catalog).flat_map(|(_tenant, terms)| &terms.groups);
+            let named = catalog
+                .role_bindings
+                .values()
+                .flat_map(|binding| &binding.groups)
+                .chain(of_terms)
+                .collect_set();
+            groups.retain(|group| named.contains(group));
         }
         principal
     }

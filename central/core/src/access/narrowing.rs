@@ -2,15 +2,17 @@
 //!
 //! A change only narrows access if this gives the changed object itself.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{AddressRange, ModelName, Only, Priority};
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::audience::Audience;
 use wire::catalog::policy::mcp::McpAccess;
-use wire::catalog::{BudgetMode, CatalogObject, Key, Limits, RoleBinding, Tenant};
+use wire::catalog::{Budget, BudgetMode, CatalogObject, Key, Limits, PersonalKeys, RoleBinding, Tenant};
 
 use super::content;
+use crate::collect::CollectOrdered as _;
 
 /// The entry of an `allowed_ips` that allows nothing. An empty list would allow everything.
 pub(super) const NO_ADDRESS: AddressRange = AddressRange::v4([0; 4], 32);
@@ -27,15 +29,15 @@ pub(super) fn narrowed(old: &CatalogObject, wanted: &CatalogObject) -> CatalogOb
         (Object::App(own), Object::App(wanted)) => {
             limits(&mut own.limits, &wanted.limits);
             optional_policy(&mut own.policy, wanted.policy.as_deref());
+            if let Some(terms) = &mut own.personal_keys.0 {
+                personal_keys(Arc::make_mut(terms), wanted.personal_keys.0.as_deref());
+            }
         }
         (Object::Key(own), Object::Key(wanted)) => key(own, wanted),
         (Object::Budget(own), Object::Budget(wanted))
             if (&own.scope, own.unit, own.window) == (&wanted.scope, wanted.unit, wanted.window) =>
         {
-            own.limit = own.limit.min(wanted.limit);
-            if wanted.mode == BudgetMode::Strict {
-                own.mode = BudgetMode::Strict;
-            }
+            budget(own, wanted);
         }
         (Object::RoleBinding(Only(own)), Object::RoleBinding(wanted)) => members(own, wanted),
         (Object::Model(own), Object::Model(wanted)) => {
@@ -72,6 +74,40 @@ fn tenant(own: &mut Tenant, wanted: &Tenant) {
     }
 }
 
+fn budget(own: &mut Budget, wanted: &Budget) {
+    let limit = own.limit.min(wanted.limit);
+    let users = own.user_limits.keys().chain(wanted.user_limits.keys());
+    own.user_limits.0 = users
+        .map(|user| (*user, own.limit_of(user.0).min(wanted.limit_of(user.0))))
+        .filter(|(user, lower)| *lower != limit || wanted.user_limits.contains_key(user))
+        .collect_map();
+    own.limit = limit;
+    if wanted.mode == BudgetMode::Strict {
+        own.mode = BudgetMode::Strict;
+    }
+}
+
+fn personal_keys(own: &mut PersonalKeys, wanted: Option<&PersonalKeys>) {
+    let Some(wanted) = wanted else {
+        own.paused = true;
+        return;
+    };
+    own.paused |= wanted.paused;
+    own.lifetime_s = own.lifetime_s.min(wanted.lifetime_s);
+    own.removed.extend(wanted.removed.iter().cloned());
+    if !wanted.models.is_empty() {
+        own.models = models(&own.models, &wanted.models);
+    }
+    if own.everyone {
+        own.everyone = wanted.everyone;
+        own.groups.clone_from(&wanted.groups);
+        own.claims.clone_from(&wanted.claims);
+    } else if !wanted.everyone {
+        own.groups = intersection(&own.groups, &wanted.groups, PartialEq::eq);
+        claims(&mut own.claims, &wanted.claims);
+    }
+}
+
 fn key(own: &mut Key, wanted: &Key) {
     end_key(own, wanted);
     own.debug &= wanted.debug;
@@ -102,19 +138,21 @@ pub(super) fn members(own: &mut RoleBinding, wanted: &RoleBinding) {
     own.groups = intersection(&own.groups, &wanted.groups, PartialEq::eq);
     own.subjects = intersection(&own.subjects, &wanted.subjects, PartialEq::eq);
     own.tokens = intersection(&own.tokens, &wanted.tokens, PartialEq::eq);
-    if own.claims.is_empty() {
+    claims(&mut own.claims.0, &wanted.claims.0);
+}
+
+fn claims(own: &mut BTreeMap<String, Vec<String>>, wanted: &BTreeMap<String, Vec<String>>) {
+    if own.is_empty() {
         return;
     }
-    // A user must match every claim, so a further claim narrows the binding.
-    for (claim, values) in &wanted.claims.0 {
-        let kept = own
-            .claims
-            .get(claim)
-            .map_or_else(|| values.clone(), |own| intersection(own, values, PartialEq::eq));
-        own.claims.insert(claim.clone(), kept);
+    // A user must match every claim, so a further claim narrows the set of users.
+    for (claim, values) in wanted {
+        let kept =
+            own.get(claim).map_or_else(|| values.clone(), |own| intersection(own, values, PartialEq::eq));
+        own.insert(claim.clone(), kept);
     }
-    if wanted.claims.is_empty() || own.claims.values().any(Vec::is_empty) {
-        own.claims.clear();
+    if wanted.is_empty() || own.values().any(Vec::is_empty) {
+        own.clear();
     }
 }
 

@@ -2,15 +2,24 @@
 //!
 //! It is checked when a change is planned. Mints that are in progress at once can therefore exceed it by their number.
 
+use base::TenantName;
 use wire::catalog::{AdminRole, Catalog};
 
 use super::{ChangeAuthority, Denial, SecretOrigin};
+use crate::catalog::IndexedCatalog;
 
 /// The quota of a tenant without `max_objects`: 2% of the objects that a configuration may have.
 const DEFAULT_MAX_OBJECTS: u32 = 10_000;
 
 /// The average size that a quota allows for an object, in bytes. A minted key with its budget takes less than one.
 const BYTES_PER_OBJECT: usize = 1_024;
+
+/// Whether a tenant's quota allows one more object.
+pub(crate) fn has_room(catalog: &IndexedCatalog, tenant: &TenantName) -> bool {
+    let quota = catalog.tenants.get(tenant).and_then(|tenant| tenant.policy.max_objects);
+    let objects = catalog.tenant_sizes_in(catalog).of(tenant).objects;
+    u32::try_from(objects).is_ok_and(|objects| objects < quota.unwrap_or(DEFAULT_MAX_OBJECTS))
+}
 
 /// Refuses a change that adds to a tenant of its author beyond the quota. A tenant that is over it may shrink.
 pub(super) fn check(

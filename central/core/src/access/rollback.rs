@@ -13,7 +13,7 @@ use crate::collect::CollectOrdered as _;
 use crate::plan::revert::copy_object;
 
 /// Gives `old`, the content of an earlier epoch, the current issuers, role bindings, trust in client certificates,
-/// cache generations and tool approvals, the later versions of each prompt that it has, and the newest secret of each
+/// removed people, cache generations and tool approvals, the later versions of each prompt that it has, and the newest secret of each
 /// key. A key whose name has passed to another tenant comes back revoked. Returns the keys whose secrets were replaced.
 pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHistory) -> Vec<Name> {
     for change in old.changes_to(current) {
@@ -30,6 +30,14 @@ pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHisto
             && let Some(old) = old.tenants.get_mut(&tenant.name)
         {
             Arc::make_mut(&mut old.policy.0).certificates.clone_from(trust);
+        }
+    }
+    for app in current.apps.values() {
+        if let Some(terms) = &app.personal_keys.0
+            && let Some(old) = old.apps.get_mut(&(app.tenant.clone(), app.name.clone()))
+            && let Some(restored) = &mut old.personal_keys.0
+        {
+            Arc::make_mut(restored).removed.clone_from(&terms.removed);
         }
     }
     let mut last_versions: BTreeMap<&Name, &Key> = BTreeMap::new();

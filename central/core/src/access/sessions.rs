@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{KeyHash, SharedMap, TenantName, WallMs};
+use base::{KeyHash, SharedMap, TenantName, UserHash, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
 
@@ -29,7 +29,7 @@ const MIN_PER_TENANT: usize = 16;
 pub struct ConsoleCredential {
     /// The caller who is signed in.
     pub principal: Principal,
-    /// The tenants of the caller's roles or API key when it was issued; `None` with a role in the whole mesh. It replaces
+    /// The tenants of the caller's roles or keys when it was issued; `None` with a role in the whole mesh. It replaces
     /// only credentials of the same scope.
     pub scope: Option<BTreeSet<TenantName>>,
     /// The hash of the admin token or API key that the principal showed. The credential ends with that secret.
@@ -49,7 +49,9 @@ impl ConsoleCredential {
         }
         match Grants::of(principal, catalog).reach(Permission::ReadConfig) {
             Reach::Mesh => None,
-            Reach::Tenants(tenants) => Some(tenants),
+            Reach::Tenants(tenants) => {
+                Some(tenants.into_iter().chain(principal.personal_tenants(catalog)).collect_set())
+            }
         }
     }
 
@@ -107,6 +109,15 @@ impl ConsoleSessions {
     #[must_use]
     pub fn get(&self, hash: &KeyHash, now: WallMs) -> Option<&ConsoleCredential> {
         self.0.get(hash).filter(|credential| now < credential.expires)
+    }
+
+    /// The hashes of a person's links and sessions that were issued only for `tenant`.
+    #[must_use]
+    pub fn of_person(&self, user: UserHash, tenant: &TenantName) -> Vec<KeyHash> {
+        let scope = Some(BTreeSet::from([tenant.clone()]));
+        let own =
+            self.0.iter().filter(|(_hash, one)| one.scope == scope && one.principal.end_user() == Some(user));
+        own.map(|(hash, _credential)| *hash).collect()
     }
 
     pub(crate) fn apply(&mut self, now: WallMs, command: &ConsoleCommand) {

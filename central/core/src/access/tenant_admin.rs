@@ -85,7 +85,7 @@ impl<'a> FieldRules<'a> {
                 "debug" => {
                     (after.get(field) == Some(&Value::Bool(true))).then(|| "turn on `debug`".to_owned())
                 }
-                "models" => {
+                "models" | "personal_keys" => {
                     self.check_models(tenant, old, new)?;
                     None
                 }
@@ -145,6 +145,9 @@ impl<'a> FieldRules<'a> {
     ) -> Result<(), Denial> {
         let models = |object: &CatalogObject| match object {
             CatalogObject::Key(key) => key.models.clone().unwrap_or_default(),
+            CatalogObject::App(app) => {
+                app.personal_keys.iter().flat_map(|terms| terms.models.clone()).collect()
+            }
             _other => Vec::new(),
         };
         let reach = only(tenant);
@@ -177,13 +180,16 @@ impl<'a> FieldRules<'a> {
                 return Err(Denial::hidden(&hidden));
             }
         }
-        if old.is_some_and(|old| (old.unit, old.window) == (new.unit, new.window) && new.limit <= old.limit) {
+        let highest = |budget: &Budget| budget.user_limits.values().copied().fold(budget.limit, Ord::max);
+        if old.is_some_and(|old| {
+            (old.unit, old.window) == (new.unit, new.window) && highest(new) <= highest(old)
+        }) {
             return Ok(());
         }
         let exceeded = self.indexed.tenant_budgets(&tenant.name).into_iter().find(|ceiling| {
             ceiling.unit == new.unit
                 && seconds(ceiling.window) >= seconds(new.window)
-                && ceiling.limit < new.limit
+                && ceiling.limit < highest(new)
         });
         exceeded.map_or(Ok(()), |ceiling| {
             Err(Denial::Forbidden(format!(

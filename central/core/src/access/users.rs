@@ -9,6 +9,7 @@ use wire::catalog::Catalog;
 use wire::catalog::issuer::SignIn;
 
 use super::Principal;
+use crate::keys::personal::all_terms;
 
 /// The claims that may have a user's readable name, in order of preference.
 pub const NAME_CLAIMS: [&str; 3] = [EMAIL, "preferred_username", "name"];
@@ -23,7 +24,7 @@ pub struct UserProfile {
     pub name: Option<String>,
     /// The email address, for the deny-list. It may be unverified.
     pub email: Option<String>,
-    /// The names and values of those of its claims that a role binding listed when it signed in.
+    /// The names and values of those of its claims that a role binding or `personal_keys` listed when it signed in.
     pub claims: BTreeSet<(String, String)>,
     /// A reason why a role binding may not apply.
     pub warning: Option<String>,
@@ -40,7 +41,9 @@ impl UserProfile {
             ["email_verified", "xms_edov"].into_iter().any(|mark| claims.contains(mark, "true"));
         let bindings =
             catalog.role_bindings.values().filter(|one| one.issuer.as_ref() == Some(&token.issuer.name));
-        for (claim, values) in bindings.flat_map(|binding| binding.claims.iter()) {
+        let terms = all_terms(catalog).filter(|(_tenant, terms)| terms.issuer == token.issuer.name);
+        let of_terms = terms.flat_map(|(_tenant, terms)| &terms.claims);
+        for (claim, values) in bindings.flat_map(|binding| binding.claims.iter()).chain(of_terms) {
             let is_email = claim.trim_start_matches('/') == EMAIL;
             let is_held = |value: &&String| match claims.text(EMAIL) {
                 Some(email) if is_email => email.eq_ignore_ascii_case(value),
@@ -67,7 +70,7 @@ impl UserProfile {
     }
 
     /// Whether the `claims` of a role binding name the user.
-    pub(super) fn matches(&self, wanted: &BTreeMap<String, Vec<String>>) -> bool {
+    pub(crate) fn matches(&self, wanted: &BTreeMap<String, Vec<String>>) -> bool {
         !wanted.is_empty()
             && wanted.iter().all(|(claim, values)| {
                 self.claims.iter().any(|(own, value)| own == claim && values.contains(value))

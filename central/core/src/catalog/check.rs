@@ -8,6 +8,7 @@ mod copies;
 mod guardrails;
 mod issuers;
 mod mcp;
+mod personal;
 mod registry;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,6 +163,7 @@ impl Checker<'_> {
         self.tenant_exists(&id, app.tenant.as_str());
         self.limits(&id, &app.limits);
         self.caller_content(&id, &app.tenant, app.policy.as_deref());
+        self.personal_keys(&id, app);
     }
 
     fn serving(&mut self) {
@@ -496,6 +498,7 @@ impl Checker<'_> {
             self.add(&id, field, format!("{message}; a budget's scope must name an existing object"));
         }
         self.shadow_budget(&id, budget);
+        self.user_limits(&id, budget);
         if budget.is_per_user() {
             self.per_user_budget(&id, budget);
         }

@@ -193,6 +193,11 @@ impl IndexedCatalog {
         candidates.take_while(move |budget| budget.name.as_str().starts_with(prefix))
     }
 
+    /// Whether a tenant, app, key, budget, issuer or role binding refers to the object.
+    pub(crate) fn is_referenced(&self, id: &ObjectId) -> bool {
+        self.references.count(id) > 0
+    }
+
     /// Whether a configured key with this secret is revoked.
     pub(crate) fn has_revoked(&self, hash: &KeyHash) -> bool {
         self.revoked.count(hash) > 0

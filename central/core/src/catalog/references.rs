@@ -132,7 +132,12 @@ pub(super) fn of_tenant(tenant: &Tenant) -> Vec<ObjectId> {
 }
 
 pub(super) fn of_app(app: &App) -> Vec<ObjectId> {
-    vec![ObjectId::Tenant(app.tenant.clone())]
+    let mut ids = vec![ObjectId::Tenant(app.tenant.clone())];
+    if let Some(terms) = &app.personal_keys.0 {
+        ids.push(ObjectId::Issuer(terms.issuer.clone().into()));
+        ids.extend(terms.models.iter().cloned().map(ObjectId::Model));
+    }
+    ids
 }
 
 pub(super) fn of_key(key: &Key) -> Vec<ObjectId> {

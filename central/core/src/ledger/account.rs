@@ -164,8 +164,8 @@ impl LedgerAccount {
     }
 
     /// The total that may be granted: the budget's limit, or everything minted so far for a rolling budget.
-    pub(super) fn limit(&self, budget: &Budget) -> u128 {
-        self.bucket.map_or_else(|| budget.limit.0.into(), |minted| minted.total)
+    pub(super) fn limit(&self, budget: &Budget, user: u64) -> u128 {
+        self.bucket.map_or_else(|| budget.limit_of(user).0.into(), |minted| minted.total)
     }
 
     /// Refills a rolling budget up to `clock`. `abandoned` credit counts as spent long ago.

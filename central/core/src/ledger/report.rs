@@ -284,7 +284,7 @@ impl BudgetAccounts {
     ) {
         let Some(window) = self.open_window(now) else { return };
         let Some(account) = self.accounts.get_mut(&(id.user(), window)) else { return };
-        let limit = account.limit(&self.budget);
+        let limit = account.limit(&self.budget, id.user());
         let (holder_ids, claims): (Vec<HolderId>, Vec<CreditClaim>) = account
             .holders
             .iter()
@@ -307,7 +307,7 @@ impl BudgetAccounts {
         }
         let awards = share(pool, account.excess(limit), &claims);
         let remaining = claims.iter().fold(pool, |sum, claim| sum.saturating_add(claim.unspent));
-        let tolerated = standing_limit(self.budget.limit, remaining).0.saturating_mul(2);
+        let tolerated = standing_limit(self.budget.limit_of(id.user()), remaining).0.saturating_mul(2);
         for ((holder_id, claim), award) in holder_ids.iter().zip(&claims).zip(awards) {
             let Some(holder) = account.grant(holder_id, award.grant) else { continue };
             if award.grant >= holder.shortfall {
@@ -330,7 +330,8 @@ impl BudgetAccounts {
         let live = account.holders.iter().filter(|(holder_id, _holder)| is_live(holder_id, edges));
         let unspent: u128 = live.map(|(_holding, holder)| u128::from(holder.unspent().0)).sum();
         // Credit of earlier versions is on its way back.
-        let pool = account.pool(account.limit(&self.budget) + u128::from(account.inherited().returnable.0));
+        let pool =
+            account.pool(account.limit(&self.budget, slot.0) + u128::from(account.inherited().returnable.0));
         AccountSums { spent: account.spent(), attainable: u128::from(pool.0) + unspent }
     }
 
@@ -350,7 +351,7 @@ impl BudgetAccounts {
             (false, true) => WindowState::Closed,
             (false, false) => WindowState::Settled,
         };
-        let limit = self.budget.limit;
+        let limit = self.budget.limit_of(budget.user());
         // The holder's own credit cannot be granted to it again.
         let own = if live { holder.unspent() } else { Amount::ZERO };
         let remaining =

@@ -109,9 +109,9 @@ impl Ledger {
         for (cursor, budget_accounts, account) in
             self.accounts_after(check.only, check.after).take(max_accounts)
         {
-            let (_budget, (_user, window)) = cursor;
-            let open = budget_accounts.open_window(self.now) == Some(window);
-            check.add(row(budget_accounts, window, open, account, &self.edges, self.clock_at(check.now)));
+            let (_budget, slot) = cursor;
+            let open = budget_accounts.open_window(self.now) == Some(slot.1);
+            check.add(row(budget_accounts, slot, open, account, &self.edges, self.clock_at(check.now)));
             (visited, after) = (visited + 1, Some(cursor));
         }
         check.after = after;
@@ -147,15 +147,20 @@ impl Ledger {
         let budget_accounts = self.budgets.get(&account.budget())?;
         let window = budget_accounts.open_window(self.now)?;
         let standing = budget_accounts.read((account.user(), window))?;
-        Some(row(budget_accounts, window, true, &standing, &self.edges, self.clock))
+        Some(row(budget_accounts, (account.user(), window), true, &standing, &self.edges, self.clock))
     }
 }
 
 impl LedgerRow {
     /// Turns the row of the account that holds idle users into their sum.
-    fn set_idle_users(&mut self, idle: &IdleUsers) {
+    fn set_idle_users(&mut self, idle: &IdleUsers, budget: &wire::catalog::Budget) {
         self.accounts = idle.users.len() as u64;
         self.limit = Amount(self.limit.0.saturating_mul(self.accounts));
+        for (_user, own) in
+            budget.user_limits.iter().filter(|(user, _limit)| idle.users.contains_key(&user.0))
+        {
+            self.limit = self.limit.saturating_sub(budget.limit).saturating_add(*own);
+        }
         self.spent = saturating_amount(idle.spent);
         self.unspent = self.limit.saturating_sub(self.spent);
         self.left = if self.open { self.unspent.saturating_sub(self.orphaned) } else { Amount::ZERO };
@@ -188,7 +193,7 @@ impl LedgerRow {
 
 fn row(
     budget_accounts: &BudgetAccounts,
-    window: WindowId,
+    (user, window): AccountSlot,
     open: bool,
     account: &LedgerAccount,
     edges: &BTreeMap<Name, EdgeIncarnations>,
@@ -218,7 +223,7 @@ fn row(
         window,
         accounts: 1,
         open,
-        limit: budget_accounts.budget.limit,
+        limit: budget_accounts.budget.limit_of(user),
         granted: totals.granted,
         returned: totals.returned,
         receipts: saturating_amount(totals.receipts),
@@ -232,14 +237,14 @@ fn row(
         spent: account.spent(),
         unspent: budget_accounts
             .budget
-            .limit
+            .limit_of(user)
             .saturating_sub(budget_accounts.counted_spending(account, clock)),
-        left: if open { account.pool(account.limit(&budget_accounts.budget)) } else { Amount::ZERO },
+        left: if open { account.pool(account.limit(&budget_accounts.budget, user)) } else { Amount::ZERO },
         balanced: totals.granted.checked_sub(totals.returned) == Some(parts),
     };
     account.show_transit(&mut row);
     if let Some(idle) = &*account.idle {
-        row.set_idle_users(idle);
+        row.set_idle_users(idle, &budget_accounts.budget);
     }
     row
 }

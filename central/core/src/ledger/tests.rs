@@ -324,6 +324,7 @@ pub(super) fn budget(limit: u64, window: Window) -> Budget {
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     }
 }
 

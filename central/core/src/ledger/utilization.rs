@@ -91,7 +91,7 @@ impl Ledger {
             let roll = RollingLimit { limit: budget.limit, seconds };
             (account.unrefilled(roll, self.clock_at(now)), Amount(roll.bucket()))
         } else {
-            (account.spent(), budget.limit)
+            (account.spent(), budget.limit_of(user))
         };
         Utilization { account: budget.id.of_user(user), window, spent, capacity }
     }

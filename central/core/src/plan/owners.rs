@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use wire::catalog::{Catalog, Change, ObjectId, Owner};
+use wire::catalog::{Catalog, CatalogObject, Change, ObjectId, Owner};
 
 use super::{FieldChange, PlanAction, PlanStep};
 use crate::catalog::{CatalogProblem, IndexedCatalog, is_allowable_name};
@@ -39,7 +39,7 @@ pub(super) fn assign(next: &mut Catalog, stated: &BTreeMap<ObjectId, Option<Owne
     }
 }
 
-/// Takes the names that no longer exist out of the allow-lists of the API's keys, so that no tenant can keep a model
+/// Takes the names that no longer exist out of the allow-lists of the API's keys and apps, so that no tenant can keep a model
 /// from being removed.
 pub(super) fn unlist_retired_models(
     next: &mut Catalog,
@@ -50,13 +50,19 @@ pub(super) fn unlist_retired_models(
         return;
     }
     for id in current.api_owned.keys().filter(|id| !stated.contains_key(*id)) {
-        let ObjectId::Key(name) = id else { continue };
-        let Some(listed) = next.keys.get(name).and_then(|key| key.models.as_ref()) else { continue };
+        let Some(mut object) = next.object(id) else { continue };
+        let listed = match &mut object {
+            CatalogObject::Key(key) => key.models.as_mut(),
+            CatalogObject::App(app) => {
+                app.personal_keys.0.as_mut().map(|terms| &mut std::sync::Arc::make_mut(terms).models)
+            }
+            _other => None,
+        };
+        let Some(listed) = listed else { continue };
         let kept: Vec<_> = listed.iter().filter(|model| is_allowable_name(next, model)).cloned().collect();
-        if kept.len() < listed.len()
-            && let Some(key) = next.keys.get_mut(name)
-        {
-            key.models = Some(crate::access::model_list(kept));
+        if kept.len() < listed.len() {
+            *listed = crate::access::model_list(kept);
+            next.apply(Change::Put(object));
         }
     }
 }

@@ -6,7 +6,7 @@ mod subject;
 use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
-use base::{Revision, WallMs};
+use base::{Feature, Revision, WallMs};
 use wire::catalog::Catalog;
 
 use super::{ApplyTime, ReplicatedState};
@@ -80,6 +80,12 @@ impl ReplicatedState {
         // A fetch that finds the same keys changes only their time.
         let is_confirmation = matches!(command, Command::KeySetFetched(_)) && !subject.is_change;
         let has_new_catalog = !is_confirmation && !Arc::ptr_eq(&catalog, self.catalog.shared());
+        if has_new_catalog && self.supports(Feature::ImposedRestrictions) {
+            // A rollback also restores what tenants had set.
+            let author =
+                context.filter(|_| !matches!(command, Command::Rollback { .. } | Command::Revert(_)));
+            self.imposed.0.follow(&catalog, &self.catalog, author.map(|context| &context.actor));
+        }
         let before = records.len();
         if let Command::Audit(audit) = command
             && let AuditCommand::Record(events) = &*audit.0

@@ -14,6 +14,12 @@ impl ReplicatedState {
         &self.key_records
     }
 
+    /// The restrictions that operators have set on tenants' objects.
+    #[must_use]
+    pub const fn imposed(&self) -> &crate::access::ImposedRestrictions {
+        &self.imposed.0
+    }
+
     /// Other keys cost only the copy of one path in each shared map. The
     /// configuration's stamp advances only at the end of the entry, so that the commands that need a stamp of their own
     /// are not refused beside a steady stream of mints.

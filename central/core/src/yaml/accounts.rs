@@ -101,5 +101,6 @@ fn budget(provider: &Name, unit: Unit, limit: Amount) -> Option<Budget> {
         thresholds: Vec::new(),
         horizon_ms: HORIZON_MS,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     })
 }

@@ -1,8 +1,10 @@
 //! Parsing of budgets. A limit is read in the budget's unit: decimal dollars, whole tokens or whole requests.
 
-use base::{Amount, BudgetId, ModelName, Name, Since, TenantName, Tokens, Unit};
+use std::collections::BTreeMap;
+
+use base::{Amount, BudgetId, ModelName, Name, Since, TenantName, Tokens, Unit, UserHash};
 use settings::scalar::{Scalar, either};
-use settings::shape::Shape::{AnyOf, List, Object, OneOf, Raw, Required};
+use settings::shape::Shape::{AnyOf, List, MapOf, Object, OneOf, Raw, Required};
 use settings::shape::{BOOLEAN, DECIMAL, Field, INTEGER, Shape, TEXT, TEXTS};
 use settings::{FieldReader, SettingValue, decimal, flag, number, text, whole, word};
 use wire::calendar::BudgetTimeZone;
@@ -38,6 +40,9 @@ pub(super) const FIELDS: &[Field] = fields! {
     ]));
     /// The limit, in `unit`.
     "limit": Required(&DECIMAL);
+    /// With `each: user` and a window of an hour or more: the limits of single end users, by the 16 hexadecimal digits of
+    /// their hashes. Range: 0 to 1024.
+    "user_limits": MapOf(&DECIMAL);
     /// The zone whose midnight starts a `day`, `week` or `month`. Default: `UTC`.
     "time_zone": TEXT;
     /// `strict` makes a request wait for credit, and rejects it once the budget is spent. `soft` serves it and leaves
@@ -90,6 +95,7 @@ pub(super) fn budget(
     let limit = unit.zip(limit).and_then(|(unit, limit)| {
         amount(unit, &limit).map_err(|message| fields.invalid("limit", message)).ok()
     });
+    let user_limits = user_limits(fields, unit);
     let mode = mode(fields, unit);
     let thresholds = fields.mappings("thresholds", threshold);
     // Without these, the budget would cover other calls, or never act.
@@ -127,7 +133,22 @@ pub(super) fn budget(
         thresholds,
         horizon_ms,
         credit,
+        user_limits: Since(user_limits?),
     }))
+}
+
+fn user_limits(fields: &mut FieldReader<'_, '_>, unit: Option<Unit>) -> Option<BTreeMap<UserHash, Amount>> {
+    let mut limits = BTreeMap::new();
+    for (user, limit) in fields.entries("user_limits", text, number)? {
+        let Some(hash) = u64::from_str_radix(&user, 16).ok().filter(|hash| user.len() == 16 && *hash != 0)
+        else {
+            fields.invalid("user_limits", "name each user by the hash that `portolan usage --by user` shows");
+            return None;
+        };
+        let limit = amount(unit?, &limit).map_err(|message| fields.invalid("user_limits", message)).ok()?;
+        limits.insert(UserHash(hash), limit);
+    }
+    Some(limits)
 }
 
 fn credit(fields: &mut FieldReader<'_, '_>) -> Option<CreditPolicy> {

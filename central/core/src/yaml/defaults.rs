@@ -70,6 +70,7 @@ pub(crate) fn add_owners(next: &mut Catalog, current: &Catalog, implied: &BTreeS
                     limits: Limits::default(),
                     policy: base::Since::default(),
                     generation: base::Since(0),
+                    personal_keys: base::Since(None),
                 };
                 (CatalogObject::App(app), !with_apps.contains(tenant))
             }

@@ -110,6 +110,13 @@ fn budget_json(budget: &Budget) -> Value {
     });
     if let (Value::Object(form), Value::Object(rest)) = (&mut form, rest) {
         form.extend(rest);
+        if !budget.user_limits.is_empty() {
+            let limits = budget
+                .user_limits
+                .iter()
+                .map(|(user, limit)| (user.to_string(), amount(budget.unit, *limit)));
+            form.insert("user_limits".to_owned(), limits.collect());
+        }
     }
     form
 }

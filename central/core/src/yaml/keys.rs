@@ -10,11 +10,11 @@ use settings::shape::{BOOLEAN, TEXT, TEXTS};
 use settings::{FieldReader, flag, word};
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::certificates::certificate_key;
-use wire::catalog::{Key, KeyLifecycle, Limits, ObjectId};
+use wire::catalog::{Key, KeyLifecycle, Limits, ObjectId, Person};
 
 use super::defaults::DEFAULT_OWNER;
 use super::secrets::FieldSecret;
-use super::{ReadContext, callers, certificates, prices, principals, secrets};
+use super::{ReadContext, callers, certificates, personal, prices, principals, secrets};
 
 /// The hash is fast, so the secret itself must be long enough to resist guessing.
 const MIN_SECRET_CHARS: usize = 20;
@@ -64,10 +64,12 @@ section! {
     "expires": manual(Type("string"), |key| key.expires().map(prices::instant_json));
     /// Refuses the key's requests until this is `false` again. Default: unchanged.
     "paused": manual(BOOLEAN, |key| key.is_paused().then_some(true));
+    /// The holder of a personal key, whom a sign-in sets. Default: unchanged.
+    "person": manual(Person::SHAPE, |key| key.person().map(Person::export));
     lifecycle: computed(lifecycle(fields, known, hash, certificate.flatten()));
 }
 
-/// Reads `expires` and `paused`. The records of a mint and a rotation belong to the secret, so a new `hash` has none.
+/// Reads `expires`, `paused` and `person`. The records of a mint and a rotation belong to the secret, so a new `hash` has none.
 fn lifecycle(
     fields: &mut FieldReader<'_, '_>,
     known: Option<&Key>,
@@ -77,11 +79,14 @@ fn lifecycle(
     fields.reject_blank(&["expires", "paused"]);
     let expires = fields.optional("expires", prices::instant);
     let paused = fields.optional("paused", flag);
+    let person = fields.mapping("person", personal::person)?.or_else(|| known?.person().cloned());
+    let person = Since(person.map(Arc::new));
     let expires = expires?;
     let paused = Since(paused?.unwrap_or_else(|| known.is_some_and(Key::is_paused)));
     let same_secret = known.filter(|key| Some(key.hash) == hash);
     let known = same_secret.and_then(|key| key.lifecycle.as_deref().cloned()).unwrap_or_default();
-    let lifecycle = KeyLifecycle { expires, paused, certificate: certificate.or(known.certificate), ..known };
+    let lifecycle =
+        KeyLifecycle { expires, paused, person, certificate: certificate.or(known.certificate), ..known };
     Some((lifecycle != KeyLifecycle::default()).then(|| Arc::new(lifecycle)))
 }
 

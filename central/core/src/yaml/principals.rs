@@ -13,11 +13,11 @@ use wire::catalog::policy::provider_tools::ProviderTool;
 use wire::catalog::policy::substitutes::ScenarioModels;
 use wire::catalog::policy::{CallerPolicy, TenantPolicy};
 use wire::catalog::storage::TenantStorage;
-use wire::catalog::{App, Limits, Tenant, TenantSteering};
+use wire::catalog::{App, Catalog, Limits, PersonalKeys, Tenant, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
 use wire::limits::LimitScope;
 
-use super::{access, callers, certificates, content_log, prompts, serving, storage, substitutes};
+use super::{access, callers, certificates, content_log, personal, prompts, serving, storage, substitutes};
 
 /// One day.
 const DEFAULT_MAX_STALE_S: u32 = 86_400;
@@ -111,7 +111,7 @@ fn unreserved(value: &SettingValue) -> Result<TenantName, String> {
 }
 
 section! {
-    pub(super) fn app(fields) -> App;
+    pub(super) fn app(fields, current: &Catalog) -> App;
     [export_first: tenant name limits overrides allowed_ips guardrails mcp environment labels]
     /// The tenant that owns the application.
     tenant: required(TENANT_NAME);
@@ -121,6 +121,9 @@ section! {
     /// Rate and concurrency limits for all its keys together.
     limits: nested_or_default(Limits, limits);
     policy: flatten(Option<Arc<CallerPolicy>>, callers::read_optional(fields));
+    { let known = tenant.as_ref().and_then(|tenant| current.personal_keys(tenant)).map(Arc::as_ref); }
+    /// Lets people sign in and mint their own keys. Only for the app named `personal-keys`.
+    personal_keys: nested(PersonalKeys, |fields| personal::terms(fields, known).map(Arc::new));
     generation: computed(Some(0));
 }
 

@@ -38,7 +38,7 @@ section! {
     tokens: list(NAME);
 }
 
-fn claim(value: &SettingValue) -> Result<String, String> {
+pub(super) fn claim(value: &SettingValue) -> Result<String, String> {
     let given = text(value)?;
     if given.is_empty() || given.len() > MAX_CLAIM_BYTES || given.chars().any(char::is_control) {
         return Err(format!("must have 1 to {MAX_CLAIM_BYTES} bytes and no control characters"));
@@ -46,7 +46,7 @@ fn claim(value: &SettingValue) -> Result<String, String> {
     Ok(given)
 }
 
-fn claim_values(value: &SettingValue) -> Result<Vec<String>, String> {
+pub(super) fn claim_values(value: &SettingValue) -> Result<Vec<String>, String> {
     match &value.kind {
         ValueKind::List(items) if items.is_empty() => Err("names nobody; list at least one value".to_owned()),
         ValueKind::List(items) => items.iter().map(claim).collect(),

@@ -120,6 +120,7 @@ impl Mesh {
             grants: [Grant { role: AdminRole::Admin, tenant: "acme".parse().ok() }].into_iter().collect(),
             revoked: std::collections::BTreeSet::new(),
             indexed: self.state.indexed_catalog().clone(),
+            imposed: self.state.imposed().clone(),
         };
         let current = self.state.catalog();
         let denial = authority.authorize(current, &keys::applied(current, changes), secrets).err();

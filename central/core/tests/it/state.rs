@@ -111,6 +111,7 @@ fn budget(unit: base::Unit, limit: u64) -> CatalogObject {
         thresholds: Vec::new(),
         horizon_ms: 1_000,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     })
 }
 
@@ -121,6 +122,7 @@ fn base_objects() -> Vec<Change> {
         limits: Limits::default(),
         policy: base::Since::default(),
         generation: base::Since(0),
+        personal_keys: base::Since(None),
     };
     vec![Change::Put(tenant("acme")), Change::Put(CatalogObject::App(app)), Change::Put(key(false))]
 }

@@ -85,6 +85,8 @@ impl BudgetTerms {
 #[derive(Debug, Default)]
 pub(super) struct BudgetSettings {
     terms: BTreeMap<BudgetId, BudgetTerms>,
+    /// The settings of the end users who have a limit of their own, by budget and user.
+    of_users: BTreeMap<BudgetId, BTreeMap<u64, BudgetTerms>>,
     /// Time zones by name, shared by the budgets that use them.
     zones: BTreeMap<String, Arc<BudgetTimeZone>>,
 }
@@ -92,7 +94,14 @@ pub(super) struct BudgetSettings {
 impl BudgetSettings {
     /// The settings of an account; `None` unless its budget exists and has accounts of that kind.
     pub(super) fn get(&self, account: BudgetId) -> Option<&BudgetTerms> {
-        self.terms.get(&account.budget()).filter(|terms| terms.each_user == (account.user() != 0))
+        let shared =
+            self.terms.get(&account.budget()).filter(|terms| terms.each_user == (account.user() != 0))?;
+        Some(
+            self.of_users
+                .get(&account.budget())
+                .and_then(|users| users.get(&account.user()))
+                .unwrap_or(shared),
+        )
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -121,7 +130,20 @@ impl BudgetSettings {
             window: budget.window,
             zone: (budget.zone != BudgetTimeZone::default()).then(|| self.share(&budget.zone)),
         };
-        self.terms.insert(budget.id, terms.clone()) != Some(terms)
+        let limits = budget.user_limits.iter();
+        let of_users: BTreeMap<_, _> =
+            limits.map(|(user, limit)| (user.0, BudgetTerms { limit: *limit, ..terms.clone() })).collect();
+        let users_differ = self.of_users.remove(&budget.id).unwrap_or_default() != of_users;
+        if !of_users.is_empty() {
+            self.of_users.insert(budget.id, of_users);
+        }
+        self.terms.insert(budget.id, terms.clone()) != Some(terms) || users_differ
+    }
+
+    /// Removes a budget. Returns whether it existed.
+    fn remove(&mut self, budget: BudgetId) -> bool {
+        self.of_users.remove(&budget);
+        self.terms.remove(&budget).is_some()
     }
 
     fn share(&mut self, zone: &BudgetTimeZone) -> Arc<BudgetTimeZone> {
@@ -166,8 +188,7 @@ impl Wallet {
         removed: impl IntoIterator<Item = BudgetId>,
     ) {
         let configured = &mut self.settings;
-        let mut budgets: Vec<BudgetId> =
-            removed.into_iter().filter(|id| configured.terms.remove(id).is_some()).collect();
+        let mut budgets: Vec<BudgetId> = removed.into_iter().filter(|id| configured.remove(*id)).collect();
         budgets.extend(changed.into_iter().filter(|budget| configured.put(budget)).map(|budget| budget.id));
         self.idle.note_configured(&budgets);
         let of_users: BTreeSet<BudgetId> =

@@ -582,6 +582,7 @@ pub(super) fn budget(id: BudgetId) -> Budget {
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     }
 }
 

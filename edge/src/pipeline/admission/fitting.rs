@@ -44,7 +44,8 @@ fn depends_on_size(budget: &Budget) -> bool {
 pub(super) fn may_be_short(admission: &Admission, route: &CallRoute, amounts: &[(BudgetId, Amount)]) -> bool {
     let is_large = |payer: &PayingBudget| {
         let spent = admission.budgets.used(payer.id()).map_or(Amount::ZERO, |(_share, _limit, spent)| spent);
-        let left = rate_capacity(&payer.budget).unwrap_or_else(|| payer.budget.limit.saturating_sub(spent));
+        let left = rate_capacity(&payer.budget)
+            .unwrap_or_else(|| payer.budget.limit_of(payer.id().user()).saturating_sub(spent));
         amounts.iter().any(|(account, hold)| *account == payer.id() && hold.0 > left.0 / AMPLE_HOLDS)
     };
     route.payers().iter().any(|payer| depends_on_size(&payer.budget) && is_large(payer))

@@ -60,7 +60,8 @@ pub(super) fn is_reachable(caller: &Caller, model: &ModelCandidate) -> bool {
     let principal = caller.principal();
     let leads_to_it =
         |name: &ModelName| routes.find_unlisted(name.as_str()).is_some_and(|route| has_model(route, model));
-    let listed = || principal.definition(caller.snapshot().catalog()).and_then(|key| key.models.as_ref());
+    let catalog = caller.snapshot().catalog();
+    let listed = || principal.definition(catalog).and_then(|key| catalog.models_of(key));
     routes.is_within_list(model)
         && (may_request(caller, model.model.name.as_str())
             || listed().is_some_and(|names| names.iter().any(leads_to_it)))

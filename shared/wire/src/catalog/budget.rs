@@ -1,8 +1,9 @@
 //! Budgets: their scope, window and mode.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Amount, BudgetId, ModelName, Name, Only, TenantName, Unit, WallMs, WindowId};
+use base::{Amount, BudgetId, ModelName, Name, Only, TenantName, Unit, UserHash, WallMs, WindowId};
 use serde::ser::SerializeStructVariant as _;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -148,9 +149,18 @@ pub struct Budget {
     /// Queueing, lowered output caps and standing credit.
     #[serde(default)]
     pub credit: base::Since<2, CreditPolicy>,
+    /// The end users who have another limit than `limit`. Empty unless the budget is per user, with a fixed window.
+    #[serde(default)]
+    pub user_limits: base::Since<4, BTreeMap<UserHash, Amount>>,
 }
 
 impl Budget {
+    /// The limit of the account of `user`, who is 0 unless the budget is per user.
+    #[must_use]
+    pub fn limit_of(&self, user: u64) -> Amount {
+        self.user_limits.get(&UserHash(user)).copied().unwrap_or(self.limit)
+    }
+
     /// Whether each end user has an account, with the whole limit.
     #[must_use]
     pub const fn is_per_user(&self) -> bool {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Key;
 
-/// The expiry and the origin of a key. Files set only `expires`, `paused` and `certificate`.
+/// The expiry and the origin of a key. Files set only `expires`, `paused`, `certificate` and `person`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyLifecycle {
     /// Edges refuse the key from this time on, by their own clocks.
@@ -23,6 +23,9 @@ pub struct KeyLifecycle {
     /// Whether edges refuse the key until it is resumed.
     #[serde(default)]
     pub paused: base::Since<3, bool>,
+    /// Present if the key is personal.
+    #[serde(default)]
+    pub person: base::Since<4, Option<Arc<super::Person>>>,
 }
 
 /// A replaced secret that stays valid for a while.
@@ -110,7 +113,7 @@ impl Key {
         let is_previous =
             self.previous().is_some_and(|previous| previous.hash == *secret && now < previous.until);
         let is_valid =
-            !self.revoked && self.certificate().is_none() && self.expires().is_none_or(|end| now < end);
+            !self.revoked && self.certificate().is_none() && self.valid_until().is_none_or(|end| now < end);
         is_valid && !self.is_paused() && (self.hash == *secret || is_previous)
     }
 

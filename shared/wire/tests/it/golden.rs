@@ -745,6 +745,7 @@ fn all_objects() -> Vec<CatalogObject> {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         })
     };
     vec![
@@ -765,6 +766,7 @@ fn all_objects() -> Vec<CatalogObject> {
             limits: Limits { concurrency: Some(2), ..Limits::default() },
             policy: base::Since::default(),
             generation: base::Since(0),
+            personal_keys: base::Since(None),
         }),
         CatalogObject::Key(Key {
             name: "k1".parse().unwrap(),
@@ -842,5 +844,6 @@ fn soft_budget() -> CatalogObject {
         .into(),
         horizon_ms: 1,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     })
 }

@@ -139,7 +139,7 @@ impl Checker<'_> {
         }
     }
 
-    fn at_most(&mut self, id: &ObjectId, field: &str, count: usize, limit: usize) {
+    pub(super) fn at_most(&mut self, id: &ObjectId, field: &str, count: usize, limit: usize) {
         if count > limit {
             self.add(id, field, format!("has {count} items; the limit is {limit}"));
         }

@@ -107,6 +107,7 @@ fn a_key_whose_name_passed_to_another_tenant_comes_back_revoked() {
         limits: Limits::default(),
         policy: base::Since::default(),
         generation: base::Since(0),
+        personal_keys: base::Since(None),
     };
     log.change(vec![Change::Put(tenant("beta")), Change::Put(CatalogObject::App(app)), put_key(8, "beta")]);
     roll_back(&mut log, 1);

@@ -44,6 +44,7 @@ fn put_app(number: u32, streams: u32) -> Vec<Change> {
         limits,
         policy: base::Since::default(),
         generation: base::Since(0),
+        personal_keys: base::Since(None),
     }))]
 }
 

@@ -171,6 +171,7 @@ impl World {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         };
         let mut ledger = Ledger::default();
         ledger.set_budget(&budget);

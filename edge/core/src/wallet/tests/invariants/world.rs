@@ -190,6 +190,7 @@ impl World {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         };
         self.ledger.set_budget(&budget);
         self.auditor.limit(id, budget.limit);

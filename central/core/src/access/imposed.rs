@@ -1,0 +1,115 @@
+//! The restrictions that operators have set on the apps, keys and budgets that the API owns. A tenant's admin may tighten
+//! such a restriction, but not loosen it. It ends when an operator removes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::SharedMap;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use wire::catalog::{AdminRole, Catalog, CatalogObject, ObjectId, Owner};
+
+use super::Denial;
+use super::narrowing::narrowed;
+use crate::audit::AuditActor;
+use crate::collect::CollectOrdered as _;
+use crate::yaml::export_object;
+
+/// The settings of apps and keys that restrict them, besides `limits` and `priority`.
+const RESTRICTING: [&str; 7] = [
+    "paused",
+    "expires",
+    "models",
+    "allowed_ips",
+    "personal_keys.paused",
+    "personal_keys.models",
+    "personal_keys.lifetime_s",
+];
+
+/// The names of each object's imposed restrictions. Replicated, and cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImposedRestrictions(SharedMap<ObjectId, BTreeSet<String>>);
+
+impl ImposedRestrictions {
+    /// Follows a change of the configuration. Without an `author`, it only forgets what no longer exists.
+    pub(crate) fn follow(&mut self, old: &Catalog, new: &Catalog, author: Option<&AuditActor>) {
+        let has_role =
+            |role: AdminRole| author.is_some_and(|one| one.roles.iter().any(|held| held == role.as_str()));
+        // The removal of a model also takes it out of allow-lists, which imposes nothing.
+        let may_unlist = !old.has_same_serving(new);
+        let apps = old.apps.diff(&new.apps).map(|app| ObjectId::App(app.key.0.clone(), app.key.1.clone()));
+        let keys = old.keys.diff(&new.keys).map(|key| ObjectId::Key(key.key.clone()));
+        let budgets = old.budgets.diff(&new.budgets).map(|budget| ObjectId::Budget(budget.key.clone()));
+        for id in apps.chain(keys).chain(budgets) {
+            let imposes = has_role(AdminRole::Admin)
+                || (has_role(AdminRole::Finance) && matches!(id, ObjectId::Budget(_)));
+            let known = self.0.remove(&id).unwrap_or_default();
+            if new.owner(&id) != Owner::Api || (known.is_empty() && !imposes) {
+                continue;
+            }
+            let before = old.object(&id).as_ref().map(restrictions).unwrap_or_default();
+            let mut after = new.object(&id).as_ref().map(restrictions).unwrap_or_default();
+            after.retain(|name, value| {
+                let is_unlisting = may_unlist && name.ends_with("models`");
+                let is_changed = before.get(name).is_none_or(|earlier| *earlier != *value && !is_unlisting);
+                known.contains(name) || (imposes && is_changed)
+            });
+            if !after.is_empty() {
+                self.0.insert(id, after.into_keys().collect_set());
+            }
+        }
+    }
+
+    /// Refuses a tenant admin's change of `old` that loosens a restriction. A key may be deleted, with its budgets.
+    pub(super) fn check(&self, old: &CatalogObject, next: &Catalog) -> Result<(), Denial> {
+        let id = old.id();
+        let Some(imposed) = self.0.get(&id) else { return Ok(()) };
+        let loosened = match (old, next.object(&id)) {
+            (_, Some(new)) => {
+                let allowed = restrictions(&narrowed(old, &new));
+                let wanted = restrictions(&new);
+                imposed.iter().find(|name| allowed.get(*name) != wanted.get(*name))
+            }
+            (CatalogObject::Key(_), None) => None,
+            (CatalogObject::Budget(budget), None)
+                if budget.scope.key().is_some_and(|key| !next.keys.contains_key(key)) =>
+            {
+                None
+            }
+            (_, None) => imposed.first(),
+        };
+        loosened.map_or(Ok(()), |name| {
+            Err(Denial::Forbidden(format!(
+                "{id}: an operator set {name}, so you can only tighten it; ask an admin of the mesh for this change"
+            )))
+        })
+    }
+}
+
+/// The values of an object's restrictions, by their names in messages. The names are stored, so they never change.
+fn restrictions(object: &CatalogObject) -> BTreeMap<String, Value> {
+    let form = export_object(object);
+    if matches!(object, CatalogObject::Budget(_)) {
+        return BTreeMap::from([("this budget".to_owned(), form)]);
+    }
+    let mut found = BTreeMap::new();
+    for path in RESTRICTING {
+        let value = path.split('.').try_fold(&form, |parent, field| parent.get(field));
+        found.extend(value.map(|value| (format!("`{path}`"), value.clone())));
+    }
+    if let Some(priority) = form.get("priority").filter(|priority| **priority == "batch") {
+        found.insert("`priority`".to_owned(), priority.clone());
+    }
+    // A smaller scope would multiply each limit by the number of edges.
+    let scope = form.pointer("/limits/scope");
+    for (name, limit) in form.get("limits").and_then(Value::as_object).into_iter().flatten() {
+        found.insert(format!("`limits.{name}`"), json!([limit, scope]));
+    }
+    if let CatalogObject::App(app) = object
+        && let Some(terms) = &app.personal_keys.0
+    {
+        let members = json!([terms.issuer, terms.everyone, terms.groups, terms.claims]);
+        found.insert("who gets personal keys".to_owned(), members);
+        found.extend(terms.removed.iter().map(|person| (format!("the removal of {person}"), Value::Null)));
+    }
+    found
+}

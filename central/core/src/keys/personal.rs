@@ -1,0 +1,186 @@
+//! Decides who may have personal keys, and plans their mint and renewal.
+//!
+//! The name of a personal key begins with its holder's hash, so a person's keys are found without an index of their own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Name, TenantName, UserHash, WallMs};
+use ring::digest::{SHA256, digest};
+use serde_json::json;
+use wire::catalog::{
+    Catalog, CatalogObject, Change, Key, MintRecord, ObjectId, PERSONAL_APP, Person, PersonalKeys,
+};
+
+use super::{KeyDefinition, NewSecret};
+use crate::access::{Denial, Principal, has_room};
+use crate::catalog::IndexedCatalog;
+
+/// The start of the name of every personal key.
+pub const NAME_PREFIX: &str = "person-";
+
+/// Maximum number of one person's valid keys in a tenant.
+const MAX_KEYS: usize = 10;
+
+/// The end user of a person's calls.
+#[must_use]
+pub fn user_hash(issuer: &Name, subject: &str) -> UserHash {
+    UserHash::of_person(digest(&SHA256, format!("{issuer}\0{subject}").as_bytes()).as_ref())
+}
+
+/// The terms of all tenants that have personal keys.
+pub fn all_terms(catalog: &Catalog) -> impl Iterator<Item = (&TenantName, &PersonalKeys)> {
+    catalog.apps.values().filter_map(|app| Some((&app.tenant, app.personal_keys.0.as_deref()?)))
+}
+
+/// A person's keys in all tenants.
+#[must_use]
+pub fn keys_of(catalog: &Catalog, user: UserHash) -> Vec<&Key> {
+    let prefix = format!("{NAME_PREFIX}{user}-");
+    let later = catalog.keys.iter_from(prefix.as_str()).map(|(_name, key)| key);
+    later
+        .take_while(|key| key.name.as_str().starts_with(&prefix))
+        .filter(|key| key.person().is_some_and(|person| person.user == user))
+        .collect()
+}
+
+/// The people whose subject, email address or readable name is `name`, in the tenants that `is_searched` selects. The
+/// issuer assigns subjects, so one of those wins over the names, which users may be able to choose.
+pub fn find<'a>(
+    catalog: &'a Catalog,
+    name: &str,
+    is_searched: impl Fn(&TenantName) -> bool,
+) -> Vec<&'a Person> {
+    let later = catalog.keys.iter_from(NAME_PREFIX).map(|(_name, key)| key);
+    let keys = later.take_while(|key| key.name.as_str().starts_with(NAME_PREFIX));
+    let is_named = |person: &&Person| {
+        person.subject == name
+            || person.name.iter().chain(&person.email).any(|own| own.eq_ignore_ascii_case(name))
+    };
+    let mut found: Vec<_> =
+        keys.filter(|key| is_searched(&key.tenant)).filter_map(Key::person).filter(is_named).collect();
+    found.dedup_by_key(|person| person.user);
+    if found.iter().any(|person| person.subject == name) {
+        found.retain(|person| person.subject == name);
+    }
+    found
+}
+
+impl Principal {
+    /// The end user of the principal's personal keys, if it signed in at an issuer.
+    #[must_use]
+    pub fn end_user(&self) -> Option<UserHash> {
+        if let Self::User { issuer, subject, .. } = self { Some(user_hash(issuer, subject)) } else { None }
+    }
+
+    /// The tenants in which the principal may have personal keys.
+    #[must_use]
+    pub fn personal_tenants(&self, catalog: &Catalog) -> Vec<TenantName> {
+        if !matches!(self, Self::User { .. }) {
+            return Vec::new();
+        }
+        all_terms(catalog)
+            .filter(|(_tenant, terms)| self.belongs(terms))
+            .map(|(tenant, _terms)| tenant.clone())
+            .collect()
+    }
+
+    fn belongs(&self, terms: &PersonalKeys) -> bool {
+        let Self::User { issuer, subject, groups, .. } = self else { return false };
+        let email = self.profile().and_then(|profile| profile.email.as_deref());
+        let is_listed = terms.everyone
+            || terms.groups.iter().any(|group| groups.contains(group))
+            || self.profile().is_some_and(|profile| profile.matches(&terms.claims));
+        terms.issuer == *issuer && is_listed && !terms.paused && !terms.has_removed(subject, email)
+    }
+
+    /// The principal as the holder of keys that are renewed at `now`; `None` unless it belongs to `tenant`.
+    fn holder(&self, catalog: &Catalog, tenant: &TenantName, now: WallMs) -> Option<Arc<Person>> {
+        let terms = catalog.personal_keys(tenant).filter(|terms| self.belongs(terms))?;
+        let Self::User { issuer, subject, .. } = self else { return None };
+        Some(Arc::new(Person {
+            issuer: issuer.clone(),
+            subject: subject.clone(),
+            user: user_hash(issuer, subject),
+            name: self.display_name(),
+            email: self.profile().and_then(|profile| profile.email.clone()),
+            lapses: now.plus(Duration::from_secs(terms.lifetime_s.into())),
+        }))
+    }
+}
+
+/// The changes that renew a user's keys in the tenants to which the user still belongs.
+#[must_use]
+pub fn renew(catalog: &Catalog, user: &Principal, now: WallMs) -> Vec<Change> {
+    let keys = user.end_user().map(|hash| keys_of(catalog, hash)).unwrap_or_default();
+    let renewed = |key: &Key| {
+        let holder = user.holder(catalog, &key.tenant, now)?;
+        let mut key = key.clone();
+        key.edit_lifecycle(|lifecycle| lifecycle.person.0 = Some(holder));
+        Some(Change::Put(CatalogObject::Key(key)))
+    };
+    keys.into_iter().filter(|key| !has_ended(key, now)).filter_map(renewed).collect()
+}
+
+/// The changes that give a user the key `name`, and delete the user's ended keys. They also renew the others, so that
+/// concurrent mints conflict, and are counted one after the other.
+///
+/// # Errors
+/// If the user does not belong to `tenant`, has a paused key, or is at a limit.
+pub fn mint(
+    current: &IndexedCatalog,
+    user: &Principal,
+    tenant: &TenantName,
+    name: &Name,
+    secret: &NewSecret,
+    now: WallMs,
+) -> Result<Vec<Change>, Denial> {
+    let holder = user.holder(current, tenant, now);
+    let holder = holder
+        .ok_or_else(|| Denial::Forbidden(format!("you may have no personal key of tenant {tenant}")))?;
+    let own = keys_of(current, holder.user).into_iter().filter(|key| key.tenant == *tenant);
+    let (deleted, kept): (Vec<_>, Vec<_>) = own.partition(|key| {
+        has_ended(key, now) && !key.is_paused() && !current.is_referenced(&ObjectId::Key(key.name.clone()))
+    });
+    if let Some(paused) = kept.iter().find(|key| key.is_paused()) {
+        return Err(Denial::Forbidden(format!(
+            "your key {} is paused; ask an admin to resume or delete it",
+            paused.name
+        )));
+    }
+    if kept.len() >= MAX_KEYS {
+        return Err(Denial::Conflict(format!(
+            "you have {MAX_KEYS} keys; revoke one in the console, or with `portolan people me --revoke KEY`"
+        )));
+    }
+    if deleted.is_empty() && !has_room(current, tenant) {
+        return Err(Denial::Conflict(format!(
+            "tenant {tenant} has no room for a key; ask an admin to delete unused keys, or to raise its `max_objects`"
+        )));
+    }
+    let fields =
+        [("tenant".to_owned(), json!(tenant)), ("app".to_owned(), json!(PERSONAL_APP))].into_iter().collect();
+    let record = MintRecord { at: now, by: user.to_string(), request: None };
+    let definition = KeyDefinition { name: name.clone(), fields, budget: None, expires: None, record };
+    let minted = super::mint(current, &definition, secret);
+    let mut changes = minted.map_err(|_taken| Denial::Conflict(format!("key {name} exists; try again")))?;
+    for change in &mut changes {
+        if let Change::Put(CatalogObject::Key(key)) = change {
+            key.edit_lifecycle(|lifecycle| lifecycle.person.0 = Some(Arc::clone(&holder)));
+        }
+    }
+    changes.extend(renew(current, user, now));
+    changes.extend(deleted.into_iter().map(|key| Change::Remove(ObjectId::Key(key.name.clone()))));
+    Ok(changes)
+}
+
+/// The changes that revoke those of a person's keys that `is_chosen` selects.
+pub fn revoke(catalog: &Catalog, user: UserHash, is_chosen: impl Fn(&Key) -> bool) -> Vec<Change> {
+    let chosen = keys_of(catalog, user).into_iter().filter(|key| !key.revoked && is_chosen(key));
+    chosen.map(|key| Change::Put(CatalogObject::Key(Key { revoked: true, ..key.clone() }))).collect()
+}
+
+/// Whether no sign-in can make the key valid again.
+fn has_ended(key: &Key, now: WallMs) -> bool {
+    key.revoked || key.expires().is_some_and(|end| end <= now)
+}
