@@ -87,6 +87,13 @@ fn are_minted(ids: &BTreeSet<ObjectId>, old: &Catalog, new: &Catalog) -> bool {
     })
 }
 
+/// `wanted`, or that with a number if it is taken. Keys and budgets have one namespace in the mesh, and no tenant may
+/// block a name that central chooses for another.
+pub fn free_name(wanted: &str, is_taken: impl Fn(&Name) -> bool) -> Option<Name> {
+    let numbered = (2..u32::MAX).map_while(|number| format!("{wanted:.50}-{number}").parse::<Name>().ok());
+    wanted.parse::<Name>().into_iter().chain(numbered).find(|name| !is_taken(name))
+}
+
 /// The name of the budget that is minted with a key.
 fn budget_name(key: &str) -> String {
     format!("{key}.budget")
@@ -137,6 +144,13 @@ fn keep_used_apps(old: &mut Catalog, current: &Catalog) {
     apps.retain(|app| used.contains(&(app.tenant.clone(), app.name.clone())));
     for app in apps {
         let id = ObjectId::App(app.tenant.clone(), app.name.clone());
+        if app.personal_keys.is_some() {
+            // Personal keys have no budgets of their own, and would be left without a limit.
+            let scope = BudgetScope::EachUser(app.tenant.clone(), Some(app.name.clone()));
+            for budget in current.budgets.values().filter(|budget| budget.scope == scope) {
+                crate::plan::revert::copy_object(old, current, &ObjectId::Budget(budget.name.clone()));
+            }
+        }
         old.apply(Change::Put(CatalogObject::App(app)));
         old.apply(Change::set_owner(id, Owner::Api));
     }

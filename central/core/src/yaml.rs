@@ -85,8 +85,7 @@ use wire::catalog::{
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
 use crate::collect::CollectOrdered as _;
-pub(crate) use export::item as export_item;
-pub use export::{export, object as export_object};
+pub use export::{export, item as export_item, object as export_object};
 pub use file_schema::json_schema;
 pub use presets::PRESETS;
 pub(crate) use presets::names as preset_names;

@@ -8,6 +8,7 @@ use base::{Amount, Incarnation, Name, Only, UserHash};
 use central_core::access::Permission;
 use central_core::ledger::{self, Decision, DecisionKind, IncarnationId, Ledger};
 use central_core::{Command, CommandReply};
+use wire::catalog::{BudgetScope, PERSONAL_APP};
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
@@ -82,7 +83,13 @@ async fn correct(
     if amount == Amount::ZERO {
         return Err(AdminError::bad_request("the amount of a correction must not be zero"));
     }
-    let user = user.as_deref().map(super::usage::user).transpose();
+    let catalog = admin.current().await?;
+    let user = match (user.as_deref(), catalog.budgets.get(&budget).map(|known| &known.scope)) {
+        (Some(name), Some(BudgetScope::EachUser(tenant, Some(app)))) if app.as_str() == PERSONAL_APP => {
+            Ok(Some(super::people::named_person(&catalog, tenant, name)?.user))
+        }
+        (name, _other) => name.map(super::usage::user).transpose(),
+    };
     let of = budget.clone();
     let credit = is_credit;
     let what = match user.map_err(|why| AdminError::bad_request(format!("user: {why}")))? {

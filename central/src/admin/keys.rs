@@ -1,7 +1,7 @@
 //! Admin handlers that mint and rotate API keys. A secret exists only in the response that issues it.
 
 pub(super) mod list;
-mod secret;
+pub(super) mod secret;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ const MAX_MODELS: usize = 256;
 const MAX_REQUEST_BYTES: usize = 64 * 1024;
 
 /// The changes that issue a secret; `None` if an earlier request has made them.
-type IssuePlan = Result<Option<Vec<Change>>, AdminError>;
+pub(super) type IssuePlan = Result<Option<Vec<Change>>, AdminError>;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes
@@ -55,8 +55,14 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn create(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    JsonBody(request): JsonBody<api::CreateKeyRequest>,
+    JsonBody(mut request): JsonBody<api::CreateKeyRequest>,
 ) -> ApiResult<api::IssuedKey> {
+    // The first key has its tenant's name by default, which another tenant may have taken.
+    if request.new_tenant.is_some() && request.name.as_str() == request.tenant.as_str() {
+        let catalog = admin.current().await?;
+        let is_taken = |name: &Name| catalog.keys.get(name).is_some_and(|key| key.tenant != request.tenant);
+        request.name = keys::free_name(request.name.as_str(), is_taken).unwrap_or(request.name);
+    }
     let done = admin.mint_key(&by, &request).await;
     audit(&by, "create key", &redact(request.name.as_str()), &done);
     done.map(Json)
@@ -116,7 +122,7 @@ impl AdminState {
                 }
             }
         };
-        self.issue_secret(by, name, &secret, &plan).await
+        self.issue_secret(by, name, &secret, &|current| self.authorized(by, current, plan(current)?)).await
     }
 
     async fn rotate_key(
@@ -151,11 +157,32 @@ impl AdminState {
             let rotation = Rotation { at, overlap: Duration::from_secs(overlap_s), expires, request: digest };
             Ok(Some(vec![Change::Put(CatalogObject::Key(keys::rotate(key, secret.stored(), rotation)))]))
         };
-        self.issue_secret(by, name, &secret, &plan).await
+        self.issue_secret(by, name, &secret, &|current| self.authorized(by, current, plan(current)?)).await
     }
 
-    /// Commits the changes that give `secret` to a key.
-    async fn issue_secret(
+    /// The planned changes, if the actor's roles allow them.
+    fn authorized(&self, by: &Actor, current: &Catalog, planned: Option<Vec<Change>>) -> IssuePlan {
+        if let Some(changes) = &planned {
+            self.authorize_mint(by, current, &keys::applied(current, changes))?;
+        }
+        Ok(planned)
+    }
+
+    /// Commits changes of keys, which the caller has authorized.
+    pub(super) async fn change_keys(
+        &self,
+        by: &Actor,
+        plan: &(dyn Fn(&Catalog) -> Vec<Change> + Sync),
+    ) -> Result<api::ChangeResponse, AdminError> {
+        self.commit_change(by, |current: Arc<Catalog>| {
+            let changes = Some(plan(&current)).filter(|changes| !changes.is_empty());
+            std::future::ready(self.key_step(by, &current, changes).map(|(step, _next)| step))
+        })
+        .await
+    }
+
+    /// Commits the changes that give `secret` to a key. `plan` authorizes them.
+    pub(super) async fn issue_secret(
         &self,
         by: &Actor,
         name: &Name,
@@ -186,7 +213,7 @@ impl AdminState {
         })
     }
 
-    /// Authorizes and checks changes, and returns the step with the configuration that results from it.
+    /// Checks changes, and returns the step with the configuration that results from it.
     fn key_step(
         &self,
         by: &Actor,
@@ -197,7 +224,6 @@ impl AdminState {
             return Ok((ChangeStep::Unchanged(String::new()), current.clone()));
         };
         let next = keys::applied(current, &changes);
-        self.authorize_mint(by, current, &next)?;
         let (known, level) = self.consensus.read(|state| (state.indexed_catalog().clone(), state.level()));
         let indexed = known.with_changed_keys(next.clone()).map_err(|problems| {
             let faults = problems.iter().map(|problem| SettingError::unplaced(redact(&problem.to_string())));
@@ -234,6 +260,8 @@ fn check_rotatable(
         "is owned by files; change its secret there, or hand it to the API with `owner: api`"
     } else if key.certificate().is_some() {
         "has no secret; issue a new certificate instead"
+    } else if key.person().is_some() {
+        "is personal, so only its holder may have its secret; revoke it, and let the holder get another"
     } else if key.revoked {
         "is revoked; create a new key"
     } else if expires.is_some_and(|expires| expires <= now) {
@@ -293,7 +321,7 @@ fn budget_fields(budget: &api::KeyBudget) -> Map<String, Value> {
     fields
 }
 
-fn object(value: Value) -> Map<String, Value> {
+pub(super) fn object(value: Value) -> Map<String, Value> {
     if let Value::Object(fields) = value { fields } else { Map::new() }
 }
 

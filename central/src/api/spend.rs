@@ -80,6 +80,9 @@ pub struct SpendStep {
 pub struct SpendRow {
     /// The value; `None` for the requests that have none.
     pub value: Option<String>,
+    /// The name of the end user, if that is the holder of a personal key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<String>,
     /// The total of the period.
     pub total: SpendTotal,
     /// The total of the previous period; `None` if the report's `previous` is.

@@ -25,6 +25,7 @@ mod models;
 mod nodes;
 pub(crate) mod objects;
 mod openapi;
+pub(crate) mod people;
 mod pki;
 mod prices;
 mod probe;
@@ -128,11 +129,14 @@ pub(crate) enum Command {
     Up(Up),
     /// Run a demo model server with an OpenAI-compatible API
     Demo(Demo),
-    /// Show the state of the gateway, its models and its budgets
+    /// Show open problems, and the state of nodes, models and budgets
     Status {
         /// List every row; by default a long list shows only its count and the rows that need attention
         #[arg(long)]
         all: bool,
+        /// Also list the problems that closed in the past week
+        #[arg(long)]
+        history: bool,
         #[command(flatten)]
         report: ReportArgs,
     },
@@ -217,6 +221,11 @@ pub(crate) enum Command {
     Keys {
         #[command(subcommand)]
         command: keys::Keys,
+    },
+    /// Get a personal key, or manage those of a team
+    People {
+        #[command(subcommand)]
+        command: people::People,
     },
     /// Audit the budget ledger and refund crash charges
     Ledger {

@@ -15,7 +15,7 @@ use crate::yaml::{self, SourceFile};
 pub struct TenantDefinition {
     /// The tenant's fields as in a file, without a name.
     pub fields: Map<String, Value>,
-    /// The fields of its budget, without a name and a scope. The budget has the tenant's name.
+    /// The fields of its budget, without a name and a scope. The budget has the tenant's name, if that is free.
     pub budget: Option<Map<String, Value>>,
 }
 
@@ -34,11 +34,11 @@ pub fn with_owners(
     let needs_app = app.as_str() == DEFAULT_OWNER
         && current.tenants.contains_key(tenant)
         && !current.apps.contains_key(&(tenant.clone(), app.clone()))
-        && current.apps.keys().all(|(owner, _app)| owner != tenant);
+        && current.apps.values().all(|app| app.tenant != *tenant || app.personal_keys.is_some());
     if new_tenant.is_none() && !needs_app {
         return Ok(minted);
     }
-    let text = format!("{}\n", escape_controls(&document(tenant, app, new_tenant).to_string()));
+    let text = format!("{}\n", escape_controls(&document(current, tenant, app, new_tenant).to_string()));
     let source = SourceFile { name: "request".to_owned(), text };
     let parsed = yaml::read(&[source], current, &BTreeSet::<KeyHash>::new(), &|_no_secret| KeyHash([0; 32]))
         .map_err(|faults| faults.into_iter().map(in_request).collect::<Vec<_>>())?;
@@ -60,14 +60,20 @@ pub fn with_owners(
     Ok(changes)
 }
 
-fn document(tenant: &TenantName, app: &Name, new_tenant: Option<TenantDefinition>) -> Value {
+fn document(
+    current: &Catalog,
+    tenant: &TenantName,
+    app: &Name,
+    new_tenant: Option<TenantDefinition>,
+) -> Value {
     let mut tenants = Vec::new();
     let mut budgets = Vec::new();
     if let Some(TenantDefinition { mut fields, budget }) = new_tenant {
         fields.insert("name".to_owned(), json!(tenant));
         tenants.push(fields);
         if let Some(mut budget) = budget {
-            budget.extend(["name", "tenant"].map(|field| (field.to_owned(), json!(tenant))));
+            let name = super::free_name(tenant.as_str(), |name| current.budgets.contains_key(name));
+            budget.extend([("name".to_owned(), json!(name)), ("tenant".to_owned(), json!(tenant))]);
             budgets.push(budget);
         }
     }

@@ -9,7 +9,8 @@ use base::{Name, TenantName, UserHash, WallMs};
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 use wire::catalog::{
-    Catalog, CatalogObject, Change, Key, MintRecord, ObjectId, PERSONAL_APP, Person, PersonalKeys,
+    Budget, BudgetScope, Catalog, CatalogObject, Change, Key, MintRecord, ObjectId, PERSONAL_APP, Person,
+    PersonalKeys,
 };
 
 use super::{KeyDefinition, NewSecret};
@@ -44,13 +45,25 @@ pub fn keys_of(catalog: &Catalog, user: UserHash) -> Vec<&Key> {
         .collect()
 }
 
-/// The people whose subject, email address or readable name is `name`, in the tenants that `is_searched` selects. The
-/// issuer assigns subjects, so one of those wins over the names, which users may be able to choose.
-pub fn find<'a>(
-    catalog: &'a Catalog,
-    name: &str,
-    is_searched: impl Fn(&TenantName) -> bool,
-) -> Vec<&'a Person> {
+/// The name of the person whose hash has these hexadecimal digits.
+#[must_use]
+pub fn name_of(catalog: &Catalog, user: &str) -> Option<String> {
+    let keys = keys_of(catalog, UserHash(u64::from_str_radix(user, 16).ok()?));
+    let newest = keys.into_iter().filter_map(Key::person).max_by_key(|person| person.lapses)?;
+    Some(newest.shown_name().to_owned())
+}
+
+/// The budgets in which each holder of a tenant's personal keys has an account.
+#[must_use]
+pub fn budgets<'a>(catalog: &'a IndexedCatalog, tenant: &TenantName) -> Vec<&'a Budget> {
+    let pays = |budget: &&Budget| matches!(&budget.scope, BudgetScope::EachUser(_, app) if app.as_ref().is_none_or(|app| app.as_str() == PERSONAL_APP));
+    catalog.budgets_from(Some(tenant), "", "").filter(pays).collect()
+}
+
+/// A tenant's people whose subject, email address or readable name is `name`. The issuer assigns subjects, so one of those
+/// wins over the names, which users may be able to choose.
+#[must_use]
+pub fn find<'a>(catalog: &'a Catalog, tenant: &TenantName, name: &str) -> Vec<&'a Person> {
     let later = catalog.keys.iter_from(NAME_PREFIX).map(|(_name, key)| key);
     let keys = later.take_while(|key| key.name.as_str().starts_with(NAME_PREFIX));
     let is_named = |person: &&Person| {
@@ -58,7 +71,7 @@ pub fn find<'a>(
             || person.name.iter().chain(&person.email).any(|own| own.eq_ignore_ascii_case(name))
     };
     let mut found: Vec<_> =
-        keys.filter(|key| is_searched(&key.tenant)).filter_map(Key::person).filter(is_named).collect();
+        keys.filter(|key| key.tenant == *tenant).filter_map(Key::person).filter(is_named).collect();
     found.dedup_by_key(|person| person.user);
     if found.iter().any(|person| person.subject == name) {
         found.retain(|person| person.subject == name);

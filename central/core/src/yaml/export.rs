@@ -26,7 +26,8 @@ pub fn export(catalog: &Catalog) -> Value {
 }
 
 /// Like [`object`], with its owner and the fields that `catalog` stores as other objects.
-pub(crate) fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
+#[must_use]
+pub fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
     let form = match one {
         CatalogObject::Provider(provider) => with_limits(catalog, provider, object(one)),
         _other => object(one),

@@ -1,5 +1,6 @@
 //! The steps that the console and `portolan auth login` share: from an issuer's name to a flow, and from its tokens to a user.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use base::Name;
@@ -22,7 +23,7 @@ pub(super) fn failed(why: impl std::fmt::Display) -> AdminError {
 
 impl AdminState {
     /// The issuer of this name, or else the only one at which operators can sign in.
-    pub(super) fn sign_in_issuer(&self, name: Option<&Name>) -> Result<Issuer, AdminError> {
+    pub(in crate::admin) fn sign_in_issuer(&self, name: Option<&Name>) -> Result<Issuer, AdminError> {
         let catalog = self.consensus.read(ReplicatedState::shared_catalog);
         let named = catalog.issuers.values().filter(|issuer| name.is_none_or(|name| issuer.name == *name));
         let mut usable = named.filter(|issuer| issuer.sign_in.is_some());
@@ -66,8 +67,14 @@ impl AdminState {
         })
     }
 
-    /// The user whom a response of the token endpoint identifies, if that user has a role.
-    pub(super) async fn identify(&self, flow: &SignInFlow, tokens: &Value) -> Result<Principal, AdminError> {
+    /// The user whom a response of the token endpoint identifies, if that user has a role or may have personal keys, which this
+    /// renews.
+    pub(super) async fn identify(
+        &self,
+        flow: &SignInFlow,
+        tokens: &Value,
+        peer: SocketAddr,
+    ) -> Result<Principal, AdminError> {
         let (field, purpose) = if *flow.settings.uses_id_token {
             ("id_token", Purpose::IdToken)
         } else {
@@ -100,9 +107,10 @@ impl AdminState {
         let user = Principal::of_token(&token, &catalog, self.consensus.read(ReplicatedState::level));
         let user = user.filter(|user| !self.consensus.read(|state| state.is_barred(user)));
         let user = user.ok_or_else(|| failed("the user is on the issuer's deny-list"))?;
-        if Grants::of(&user, &catalog).iter().next().is_none() {
+        if Grants::of(&user, &catalog).iter().next().is_none() && user.personal_tenants(&catalog).is_empty() {
             return Err(without_role(&user, unread));
         }
+        self.renew_personal_keys(&user, peer).await;
         Ok(user.with_bound_groups(&catalog))
     }
 }

@@ -132,7 +132,7 @@ impl AdminState {
         let (flow, _permit) =
             self.sign_in_flow(&pending.issuer, &pending.verifier, Some(redirect_uri(browser))).await?;
         let tokens = flow.redeem_redirect(response).await.map_err(failed)?;
-        let user = self.identify(&flow, &tokens).await?;
+        let user = self.identify(&flow, &tokens, browser.peer).await?;
         let started = self.start_session_of(browser, user, None).await?;
         started.map(|session| session.cookie).ok_or_else(|| failed("the subject is denied"))
     }

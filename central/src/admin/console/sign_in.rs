@@ -74,7 +74,9 @@ async fn create_link(
             "a session cannot prolong itself with a link; run `portolan console`",
         ));
     }
-    if by.grants.iter().next().is_none() {
+    let has_personal_keys =
+        admin.consensus.read(|state| !by.principal.personal_tenants(state.catalog()).is_empty());
+    if by.grants.iter().next().is_none() && !has_personal_keys {
         return Err(AdminError::forbidden(format!(
             "{} has no role; ask an admin for a role binding",
             by.name
@@ -259,7 +261,7 @@ impl AdminState {
         Ok(Some(StartedSession { cookie, shown: api::ConsoleSession { name: actor.name, expires } }))
     }
 
-    pub(super) async fn change_sessions(&self, command: ConsoleCommand) -> Result<(), AdminError> {
+    pub(in crate::admin) async fn change_sessions(&self, command: ConsoleCommand) -> Result<(), AdminError> {
         match self.consensus.propose(Command::Console(Only(command))).await? {
             CommandReply::Refused(why) => Err(why.into()),
             _done => Ok(()),

@@ -80,7 +80,7 @@ async fn fetch(
     }
 }
 
-fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
+pub(super) fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
     let has_routing = receipts.iter().any(|receipt| receipt.rule.is_some() || receipt.rollout.is_some());
     let has_tools = receipts.iter().any(|receipt| receipt.tool.is_some());
     let has_hits = receipts.iter().any(|receipt| receipt.saved.is_some());

@@ -32,7 +32,7 @@ pub(super) fn csv(report: &SpendReport, zone: &BudgetTimeZone, currency: Option<
     let zone = if zone.name.is_empty() { "UTC" } else { zone.name.as_str() };
     text.extend(report.rows.iter().filter(|row| row.total.sums != ReceiptTotal::default()).map(|row| {
         let ReceiptTotal { calls, estimated, input, cached_input, output, cost, .. } = row.total.sums;
-        let value = text_cell(row.value.as_deref().unwrap_or_default());
+        let value = text_cell(row.person.as_deref().or(row.value.as_deref()).unwrap_or_default());
         let marked = if has_estimates { format!(",{estimated}") } else { String::new() };
         let dollars = decimal::text(NanoUsd(cost));
         let converted = currency.map(|to| format!(",{}", convert(cost, to))).unwrap_or_default();
