@@ -32,6 +32,7 @@ mod mcp;
 mod members;
 mod objects;
 mod operators;
+mod people;
 mod playground;
 mod presets;
 mod propose;
@@ -176,6 +177,7 @@ fn route_table() -> Routes {
     inspect::routes(&mut routes);
     presets::routes(&mut routes);
     keys::routes(&mut routes);
+    people::routes(&mut routes);
     budgets::routes(&mut routes);
     rollouts::routes(&mut routes);
     registration::routes(&mut routes);

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use axum::extract::State;
 use axum::{Extension, Json};
 use base::Role;
 use central_core::access::{
@@ -16,7 +17,7 @@ use wire::catalog::{Catalog, ObjectId};
 use super::catalog::known;
 use super::http::error::AdminError;
 use super::http::routes::Routes;
-use super::{Actor, ActorExtension, AdminState};
+use super::{Actor, ActorExtension, AdminState, SharedState};
 use crate::api;
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -25,7 +26,7 @@ pub(super) fn routes(routes: &mut Routes) {
         .describe("get_me", "Returns the caller's identity, roles and permissions.");
 }
 
-async fn me(Extension(by): ActorExtension) -> Json<api::MeResponse> {
+async fn me(State(admin): SharedState, Extension(by): ActorExtension) -> Json<api::MeResponse> {
     let groups = match &by.principal {
         Principal::User { groups, .. } => groups.clone(),
         Principal::Certificate(_) | Principal::Token(_) | Principal::Key(_) => Vec::new(),
@@ -37,6 +38,7 @@ async fn me(Extension(by): ActorExtension) -> Json<api::MeResponse> {
         warning: by.principal.profile().and_then(|profile| profile.warning.clone()),
         method: by.principal.method().to_owned(),
         groups,
+        personal_tenants: admin.consensus.read(|state| by.principal.personal_tenants(state.catalog())),
         roles: held_roles(&by.grants),
         permissions: permissions.map(|permission| permission.as_str().to_owned()).collect(),
     };
@@ -71,7 +73,14 @@ impl AdminState {
                 .collect()
         });
         let indexed = self.consensus.read(|state| state.indexed_catalog().clone());
-        ChangeAuthority { principal: by.principal.clone(), grants: by.grants_in(current), revoked, indexed }
+        let imposed = self.consensus.read(|state| state.imposed().clone());
+        ChangeAuthority {
+            principal: by.principal.clone(),
+            grants: by.grants_in(current),
+            revoked,
+            indexed,
+            imposed,
+        }
     }
 
     /// Authorizes a change that no file describes.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
-use base::{Amount, BudgetId, Name, TenantName, WallMs, WindowId};
+use base::{Amount, BudgetId, Name, TenantName, UserHash, WallMs, WindowId};
 use central_core::access::{self, Permission, Reach};
 use central_core::catalog::IndexedCatalog;
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
@@ -188,7 +188,28 @@ pub(super) fn account_status(ledger: &Ledger, budget: &Budget, account_id: Budge
     let since = row.as_ref().map_or_else(|| budget.window_at(ledger.now()), |row| row.window);
     let is_open = |lease: &LeaseRow| lease.window == since && lease.granted > lease.returned;
     let holders = ledger.leases_of(account_id).filter(is_open).map(holder).collect();
-    api::BudgetAccount { accounts: 1, ..account(budget, since, row.as_ref(), holders) }
+    api::BudgetAccount {
+        accounts: 1,
+        limit: budget.limit_of(account_id.user()),
+        ..account(budget, since, row.as_ref(), holders)
+    }
+}
+
+/// One end user's accounts in `budgets`, without the edges that hold credit.
+pub(super) fn of_user(admin: &AdminState, budgets: &[&Budget], user: UserHash) -> Vec<api::BudgetAccount> {
+    let status = |ledger: &Ledger, budget: &Budget| {
+        let since = budget.window_at(ledger.now().max(admin.host.wall()));
+        let row = ledger.current_row(budget.id.of_user(user.0)).filter(|row| row.window == since);
+        let limit = budget.limit_of(user.0);
+        api::BudgetAccount {
+            accounts: 1,
+            limit,
+            remaining: row.as_ref().map_or(limit, |row| row.left),
+            unspent: Some(row.as_ref().map_or(limit, |row| row.unspent)),
+            ..account(budget, since, row.as_ref(), Vec::new())
+        }
+    };
+    admin.consensus.read(|state| budgets.iter().map(|budget| status(state.ledger(), budget)).collect())
 }
 
 fn account(

@@ -141,7 +141,7 @@ pub(super) async fn totals(
         until,
         missing_entries: usage.missing_entries(),
         kept_from: totals.kept_from.filter(|from| Some(*from) > since),
-        rows: totals.groups.into_iter().map(|group| row(&by, group)).collect(),
+        rows: totals.groups.into_iter().map(|group| row(&catalog, &by, group)).collect(),
         next,
         by,
         unknown,
@@ -346,7 +346,7 @@ fn parse_cursor(text: &str) -> Result<ListingCursor, AdminError> {
     Ok(ListingCursor { at: WallMs::from_millis(at), place })
 }
 
-fn row(by: &[Dimension], group: GroupTotal) -> api::UsageGroup {
+fn row(catalog: &Catalog, by: &[Dimension], group: GroupTotal) -> api::UsageGroup {
     let value = |(by, value): (&Dimension, String)| {
         let value = match by {
             Dimension::Minute => start(&value, MINUTE_MS),
@@ -356,7 +356,9 @@ fn row(by: &[Dimension], group: GroupTotal) -> api::UsageGroup {
         };
         (*by, non_empty(&value))
     };
+    let user = by.iter().zip(&group.values).find(|(by, _value)| **by == Dimension::User);
     api::UsageGroup {
+        person: user.and_then(|(_by, user)| central_core::keys::personal::name_of(catalog, user)),
         values: by.iter().zip(group.values).map(value).collect(),
         total: group.total,
         cached_share: group.total.cached_share(),

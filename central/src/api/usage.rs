@@ -73,6 +73,9 @@ pub struct UsageGroup {
     /// The value of each requested dimension; `None` if the calls have none, for example no provider. Periods
     /// are RFC 3339 timestamps of their start.
     pub values: BTreeMap<Dimension, Option<String>>,
+    /// The name of the end user, if that is the holder of a personal key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<String>,
     /// The total; `cost` is in nano-dollars.
     #[serde(flatten)]
     pub total: ReceiptTotal,

@@ -25,6 +25,7 @@ mod models;
 mod nodes;
 pub(crate) mod objects;
 mod openapi;
+pub(crate) mod people;
 mod pki;
 mod prices;
 mod probe;
@@ -220,6 +221,11 @@ pub(crate) enum Command {
     Keys {
         #[command(subcommand)]
         command: keys::Keys,
+    },
+    /// Get a personal key, or manage those of a team
+    People {
+        #[command(subcommand)]
+        command: people::People,
     },
     /// Audit the budget ledger and refund crash charges
     Ledger {

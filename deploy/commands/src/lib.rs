@@ -94,6 +94,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Whoami(report) => commands::whoami::whoami(&report),
         Command::Rollback(options) => commands::rollback(&options),
         Command::Keys { command } => commands::keys::run(&command),
+        Command::People { command } => commands::people::run(&command),
         Command::Ledger { command } => commands::ledger(&command),
         Command::Budgets(options) => commands::budgets(&options),
         Command::Leases(options) => commands::leases(&options),

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{ModelName, WallMs};
+use base::{ModelName, TenantName, WallMs};
 use central_core::access::{Grant, Permission, Principal, Reach, is_visible_id};
+use central_core::keys::personal;
 use time::OffsetDateTime;
-use wire::catalog::{AdminRole, Catalog, Key, ObjectId};
+use wire::catalog::{AdminRole, Catalog, ObjectId};
 
 use crate::admin::auth::actor::Actor;
 use crate::admin::http::error::AdminError;
@@ -18,7 +19,7 @@ use crate::admin::http::routes::Routes;
 use crate::admin::{ActorExtension, AdminState, ApiResult, SharedState, budgets, keys, usage};
 use crate::api;
 
-const DEFAULT_DAYS: u64 = 30;
+pub(super) const DEFAULT_DAYS: u64 = 30;
 const MAX_DAYS: u64 = 366;
 const DAY_MS: u64 = 86_400_000;
 
@@ -48,13 +49,18 @@ async fn own_key(
     let Principal::Key(name) = &by.principal else { return Err(no_key()) };
     admin.consensus.read_index().await?;
     let (catalog, records) =
-        admin.consensus.read(|state| (state.shared_catalog(), state.key_records().clone()));
+        admin.consensus.read(|state| (state.indexed_catalog().clone(), state.key_records().clone()));
     let key = catalog.keys.get(name).ok_or_else(no_key)?;
     let now = admin.consensus.wall();
-    let since = WallMs::from_millis((now.as_millis() / DAY_MS + 1).saturating_sub(days) * DAY_MS);
-    let by_day = key_usage(&admin, &by, key, since, "day").await?;
-    let by_model = key_usage(&admin, &by, key, since, "model").await?;
-    let mut accounts = budgets::of_key(&admin, name).await?;
+    let since = first_day(now, days);
+    let usage =
+        OwnUsage { admin: &admin, by: &by, tenant: &key.tenant, filter: ("key", name.to_string()), since };
+    let by_day = usage.totals("day").await?;
+    let by_model = usage.totals("model").await?;
+    let mut accounts = match key.person() {
+        Some(person) => budgets::of_user(&admin, &personal::budgets(&catalog, &key.tenant), person.user),
+        None => budgets::of_key(&admin, name).await?,
+    };
     for account in &mut accounts {
         account.holders.clear();
     }
@@ -66,35 +72,68 @@ async fn own_key(
         partial: by_day.missing_entries > 0 || by_model.missing_entries > 0,
         days: by_day.rows,
         models: by_model.rows,
-        allowed_models: allowed_models(&catalog, key),
+        allowed_models: allowed_models(&catalog, &key.tenant, catalog.models_of(key).as_deref()),
     }))
 }
 
-/// The key's totals by `dimension`, as a member of its tenant would get them.
-async fn key_usage(
-    admin: &Arc<AdminState>,
-    by: &Actor,
-    key: &Key,
-    since: WallMs,
-    dimension: &str,
-) -> Result<api::UsageReport, AdminError> {
-    let grants = [Grant { role: AdminRole::Member, tenant: Some(key.tenant.clone()) }].into_iter().collect();
-    let start = OffsetDateTime::from_unix_timestamp((since.as_millis() / 1_000).cast_signed());
-    let day = start.map_err(|error| AdminError::internal(error.to_string()))?.date().to_string();
-    let query = [("by", dimension), ("key", key.name.as_str()), ("since", day.as_str()), ("partial", "true")];
-    let query = QueryParams(query.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
-    let member = Extension(Actor { grants, ..by.clone() });
-    match Box::pin(usage::totals(State(Arc::clone(admin)), member, query)).await?.0 {
-        api::UsageResponse::Report(report) => Ok(report),
-        api::UsageResponse::Lifetime(_) => {
-            Err(AdminError::internal("a query with parameters yielded no report"))
+/// The start of a period of `days` that ends with today, in UTC.
+pub(super) const fn first_day(now: WallMs, days: u64) -> WallMs {
+    WallMs::from_millis((now.as_millis() / DAY_MS + 1).saturating_sub(days) * DAY_MS)
+}
+
+/// Reads the usage of one key or person, as a member of its tenant would get it.
+pub(super) struct OwnUsage<'a> {
+    pub(super) admin: &'a Arc<AdminState>,
+    pub(super) by: &'a Actor,
+    pub(super) tenant: &'a TenantName,
+    /// The query parameter that selects the caller's own requests.
+    pub(super) filter: (&'static str, String),
+    pub(super) since: WallMs,
+}
+
+impl OwnUsage<'_> {
+    pub(super) async fn totals(&self, dimension: &str) -> Result<api::UsageReport, AdminError> {
+        let query = self.query(("by", dimension))?;
+        match Box::pin(usage::totals(State(Arc::clone(self.admin)), self.member(), query)).await?.0 {
+            api::UsageResponse::Report(report) => Ok(report),
+            api::UsageResponse::Lifetime(_) => {
+                Err(AdminError::internal("a query with parameters yielded no report"))
+            }
         }
+    }
+
+    /// The latest receipts.
+    pub(super) async fn receipts(&self) -> Result<Vec<api::ReceiptRow>, AdminError> {
+        let query = self.query(("limit", "50"))?;
+        Ok(Box::pin(usage::receipts(State(Arc::clone(self.admin)), self.member(), query)).await?.0.receipts)
+    }
+
+    fn member(&self) -> ActorExtension {
+        let grants =
+            [Grant { role: AdminRole::Member, tenant: Some(self.tenant.clone()) }].into_iter().collect();
+        Extension(Actor { grants, ..self.by.clone() })
+    }
+
+    fn query(&self, parameter: (&str, &str)) -> Result<QueryParams, AdminError> {
+        let start = OffsetDateTime::from_unix_timestamp((self.since.as_millis() / 1_000).cast_signed());
+        let day = start.map_err(|error| AdminError::internal(error.to_string()))?.date().to_string();
+        let query = [
+            parameter,
+            (self.filter.0, self.filter.1.as_str()),
+            ("since", day.as_str()),
+            ("partial", "true"),
+        ];
+        Ok(QueryParams(query.map(|(name, value)| (name.to_owned(), value.to_owned())).into()))
     }
 }
 
-/// The models, groups, routes and aliases that the tenant is offered and the key may request.
-fn allowed_models(catalog: &Catalog, key: &Key) -> Vec<ModelName> {
-    let reach = Reach::Tenants([key.tenant.clone()].into());
+/// The models, groups, routes and aliases that the tenant is offered and a key with this list may request.
+pub(super) fn allowed_models(
+    catalog: &Catalog,
+    tenant: &TenantName,
+    listed: Option<&[ModelName]>,
+) -> Vec<ModelName> {
+    let reach = Reach::Tenants([tenant.clone()].into());
     let is_offered = |id: ObjectId| is_visible_id(&reach, catalog, &id);
     let models = catalog.models.values().filter(|model| model.policy.is_inference()).map(|model| &model.name);
     let models = models.filter(|name| is_offered(ObjectId::Model(ModelName::clone(name))));
@@ -105,7 +144,7 @@ fn allowed_models(catalog: &Catalog, key: &Key) -> Vec<ModelName> {
         .chain(routes.flat_map(|route| route.aliases.iter().chain([&route.name])))
         .collect();
     let is_covered = |name: &ModelName, by: &ModelName| by.covers(name.as_str());
-    let mut allowed: Vec<ModelName> = match &key.models {
+    let mut allowed: Vec<ModelName> = match listed {
         None => offered.into_iter().cloned().collect(),
         // Either list may have patterns that cover names of the other.
         Some(listed) => {

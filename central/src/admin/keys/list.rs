@@ -113,7 +113,7 @@ impl KeyQuery {
             key.policy.as_deref().is_some_and(|policy| policy.labels.get(name) == Some(value))
         };
         self.app.as_ref().is_none_or(|app| key.app == *app)
-            && self.state.is_none_or(|wanted| state(key, now) == wanted)
+            && self.state.is_none_or(|wanted| state(catalog, key, now) == wanted)
             && self.labels.iter().all(has_label)
             && self.owner.is_none_or(|owner| catalog.owner(&ObjectId::Key(key.name.clone())) == owner)
     }
@@ -134,12 +134,13 @@ fn one_of<T: Copy>(
     })
 }
 
-fn state(key: &Key, now: WallMs) -> KeyState {
-    if key.revoked {
+pub(in crate::admin) fn state(catalog: &Catalog, key: &Key, now: WallMs) -> KeyState {
+    let terms = key.person().and_then(|_person| catalog.personal_keys(&key.tenant));
+    if key.revoked || catalog.excludes_holder(key) {
         KeyState::Revoked
-    } else if key.expires().is_some_and(|expires| expires <= now) {
+    } else if key.valid_until().is_some_and(|expires| expires <= now) {
         KeyState::Expired
-    } else if key.is_paused() {
+    } else if key.is_paused() || terms.is_some_and(|terms| terms.paused) {
         KeyState::Paused
     } else {
         KeyState::Active
@@ -147,12 +148,16 @@ fn state(key: &Key, now: WallMs) -> KeyState {
 }
 
 pub(in crate::admin) fn row(catalog: &Catalog, records: &KeyRecords, key: &Key, now: WallMs) -> ApiKeyRow {
-    let state = state(key, now);
+    let state = state(catalog, key, now);
     let overlap_end = key.previous().map(|previous| previous.until);
     let budget = keys::budget_of(catalog, &key.name).cloned().map(CatalogObject::Budget);
     ApiKeyRow {
         name: key.name.clone(),
-        display_name: key.policy.as_deref().and_then(|policy| policy.display_name.0.clone()),
+        display_name: key
+            .policy
+            .as_deref()
+            .and_then(|policy| policy.display_name.0.clone())
+            .or_else(|| Some(key.person()?.shown_name().to_owned())),
         tenant: key.tenant.clone(),
         app: key.app.clone(),
         owner: catalog.owner(&ObjectId::Key(key.name.clone())),
@@ -161,11 +166,11 @@ pub(in crate::admin) fn row(catalog: &Catalog, records: &KeyRecords, key: &Key, 
         created: key.mint().map(|mint| mint.at),
         created_by: key.mint().map(|mint| mint.by.clone()),
         secret_issued: key.issue().map(|issue| issue.at),
-        expires: key.expires(),
+        expires: key.valid_until(),
         previous_secret_until: overlap_end.filter(|until| *until > now && state == KeyState::Active),
         last_used: records.last_use(&key.name),
         labels: key.policy.as_deref().map(|policy| policy.labels.clone()).unwrap_or_default(),
-        models: key.models.clone(),
+        models: catalog.models_of(key).map(Vec::from),
         limits: key.limits,
         budget: budget.as_ref().map(yaml::export_object),
     }

@@ -91,7 +91,14 @@ async fn spend(
     admin
         .compute(move || {
             let currency = shown.as_ref().map(currency::row);
-            let report = api::SpendReport { missing_entries, currency, ..report(&query, page, kept_from) };
+            let mut report =
+                api::SpendReport { missing_entries, currency, ..report(&query, page, kept_from) };
+            for row in report.rows.iter_mut().filter(|_row| query.by == Dimension::User) {
+                row.person = row
+                    .value
+                    .as_deref()
+                    .and_then(|user| central_core::keys::personal::name_of(&catalog, user));
+            }
             if !is_csv {
                 return Json(report).into_response();
             }
@@ -157,6 +164,7 @@ fn report(query: &SpendQuery, page: SpendPage, kept_from: WallMs) -> api::SpendR
     };
     let row = |group: SpendGroup| api::SpendRow {
         value: non_empty(&group.value),
+        person: None,
         total: total(group.totals.current),
         previous: previous(&group.totals).map(total),
         costs: group.costs,
@@ -199,7 +207,7 @@ fn csv(report: &api::SpendReport, currency: Option<&DisplayCurrency>) -> String 
         let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved, .. } = row.total.sums;
         let caching = if has_caching { prompt_cache_cells(&row.total) } else { String::new() };
         let saved = if has_savings { format!(",{}", decimal::text(NanoUsd(saved.0))) } else { String::new() };
-        let value = text_cell(row.value.as_deref().unwrap_or_default());
+        let value = text_cell(row.person.as_deref().or(row.value.as_deref()).unwrap_or_default());
         let dollars = decimal::text(NanoUsd(cost));
         let previous = row.previous.map(|total| decimal::text(NanoUsd(total.sums.cost))).unwrap_or_default();
         let converted = currency.map(|to| format!(",{}", convert(cost, to))).unwrap_or_default();

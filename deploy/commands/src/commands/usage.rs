@@ -154,7 +154,10 @@ fn table(report: &UsageReport, format: OutputFormat) -> out::Table {
         .collect();
     let mut table = out::Table::new(&heading).text_columns(report.by.len());
     for row @ UsageGroup { values, total, .. } in &report.rows {
-        let values = report.by.iter().map(|by| values.get(by).cloned().flatten().unwrap_or_default());
+        let values = report.by.iter().map(|by| {
+            let person = row.person.clone().filter(|_name| by.as_str() == "user");
+            person.or_else(|| values.get(by).cloned().flatten()).unwrap_or_default()
+        });
         let sums =
             [total.calls, total.attempts, total.estimated, total.input, total.cached_input, total.output];
         let sums = sums.into_iter().map(|sum| sum.to_string());

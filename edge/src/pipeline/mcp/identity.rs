@@ -53,14 +53,19 @@ fn identity_headers(
 ) -> Vec<(String, String)> {
     let principal = request.caller.principal();
     let mapped = token.and_then(|token| jwt::map_client(token).ok()?.user);
-    let subject = token.map(|token| token.subject.as_str());
-    let named =
-        sent.get(USER).filter(|_name| mapped.is_none()).and_then(|name| str::from_utf8(name.as_bytes()).ok());
+    let person = principal.person.as_deref();
+    let issuers = &request.caller.snapshot().catalog().issuers;
+    let issuer = token.map(|token| token.issuer).or_else(|| issuers.get(&person?.issuer));
+    let subject = token.map(|token| token.subject.as_str()).or_else(|| Some(person?.subject.as_str()));
+    let named = sent
+        .get(USER)
+        .filter(|_name| mapped.is_none() && person.is_none())
+        .and_then(|name| str::from_utf8(name.as_bytes()).ok());
     let facts = [
         ("tenant", Some(principal.tenant.as_str())),
         ("app", Some(principal.app.as_str())),
         ("key", Some(principal.key.as_str())),
-        ("issuer", token.map(|token| token.issuer.url.as_str())),
+        ("issuer", issuer.map(|issuer| issuer.url.as_str())),
         ("subject", subject),
         ("user", mapped.or(subject)),
         ("unverified-user", named),

@@ -795,6 +795,7 @@ fn all_objects() -> Vec<CatalogObject> {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         })
     };
     vec![
@@ -815,6 +816,7 @@ fn all_objects() -> Vec<CatalogObject> {
             limits: Limits { concurrency: Some(2), ..Limits::default() },
             policy: base::Since::default(),
             generation: base::Since(0),
+            personal_keys: base::Since(None),
         }),
         CatalogObject::Key(Key {
             name: "k1".parse().unwrap(),
@@ -892,5 +894,6 @@ fn soft_budget() -> CatalogObject {
         .into(),
         horizon_ms: 1,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     })
 }
