@@ -66,7 +66,10 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::StartWindowLeaked => &[WINDOWS],
         Mutant::DeletedTenantKept | Mutant::LostTenantErased => &[DELETIONS],
         Mutant::BatchUnfenced | Mutant::ResponseSavedLate => &[OBJECTS],
-        Mutant::HandoverSkipped | Mutant::NewTenantErased | Mutant::BackgroundNotAwaited => &[OBJECTS],
+        Mutant::HandoverSkipped
+        | Mutant::NewTenantErased
+        | Mutant::BackgroundNotAwaited
+        | Mutant::SuspendedResponseCharged => &[OBJECTS],
         Mutant::AskedBehindAnswer | Mutant::CutAsFinished => &["model-instance-dies"],
         Mutant::AgeForgotten => &["edge-out-of-date"],
         Mutant::FirstModelHeld | Mutant::FirstModelBilled => &["dear-substitute"],

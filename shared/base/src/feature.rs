@@ -126,6 +126,10 @@ features! {
 
     /// Members announce the addresses of their admin API.
     AdminAddresses = 4,
+    /// Another process resumes the background responses of a stopping edge.
+    BackgroundResumption = 4,
+    /// Responses in a bucket have checksums, and a batch stores only the hash of its end user.
+    CheckedStorage = 4,
     /// The edges of a region give each other credit, and keep some for idle budgets.
     CreditTransfers = 4,
     /// An edge keeps another's report of an idle pool or replica until it is replaced.

@@ -77,6 +77,8 @@ mutants! {
     HandoverSkipped,
     /// A stopping edge does not wait for its background responses.
     BackgroundNotAwaited,
+    /// Both edges charge for a background response that moves between them.
+    SuspendedResponseCharged,
     /// An edge with an old configuration erases a newer tenant from the bucket.
     NewTenantErased,
     /// An unused hold is never released.

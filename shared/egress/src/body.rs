@@ -179,6 +179,20 @@ impl UpstreamBody {
         }
     }
 
+    /// Keeps the end of this call from cancelling its background response at the provider. Takes at most 3 s.
+    pub async fn detach(&mut self) {
+        if let BodyOrigin::Forwarded(forwarded) = &mut self.kind {
+            forwarded.detach().await;
+        } else if let Some(client) = self.account_client() {
+            client.detach();
+        }
+    }
+
+    /// Set if this node follows a background response.
+    pub(crate) fn account_client(&self) -> Option<Arc<AccountClient>> {
+        if let BodyOrigin::Local(local) = &self.kind { local.attempt.background.clone() } else { None }
+    }
+
     /// Returns the call's outcome and usage. Before the end of the body, reports them as if the client disconnected
     /// now.
     #[must_use]

@@ -440,6 +440,18 @@ impl ForwardedBody {
         self.tail()
     }
 
+    /// Waits for the tail, because a reset of the stream could overtake the frame.
+    pub(crate) async fn detach(&mut self) {
+        let host = self.deadline.timer.host().clone();
+        let detaching = async {
+            if let Some(sender) = &mut self.sender {
+                drop(sender.end(FrameKind::DETACH).await);
+            }
+            while poll_fn(|cx| self.poll_next(cx)).await.is_some() {}
+        };
+        let _elapsed = host.timeout(TAIL_TIMEOUT, detaching).await;
+    }
+
     async fn drain(&mut self, unsent: &mut impl FnMut(&Bytes)) {
         while let Some(item) = poll_fn(|cx| self.poll_next(cx)).await {
             unsent(&item);

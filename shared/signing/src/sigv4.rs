@@ -1,5 +1,5 @@
 //! AWS Signature Version 4 in headers, as used by every service except S3 (IAM User Guide, "Create a signed AWS API
-//! request").
+//! request"), and its variant for Google Cloud Storage.
 
 use data_encoding::HEXLOWER;
 use percent_encoding::percent_decode_str;
@@ -8,8 +8,6 @@ use wire::catalog::Sigv4;
 use crate::{
     CredentialFormatError, SignableRequest, mac, percent_encode, sha256_hex, split_credential, to_datetime,
 };
-
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 /// The headers that sign `request`: its method, target, host, time and body.
 ///
@@ -22,29 +20,62 @@ pub fn sign(
 ) -> Result<Vec<(&'static str, String)>, CredentialFormatError> {
     let (id, rest) = key(credential)?;
     let (secret, token) = rest.split_once(':').map_or((rest, None), |(secret, token)| (secret, Some(token)));
+    let mut headers = vec![("x-amz-date", timestamp(request))];
+    headers.extend(token.map(|token| ("x-amz-security-token", token.to_owned())));
+    let scope = [scheme.region.as_str(), scheme.service.as_str()];
+    let target = canonical_target(request.target);
+    headers.push(("authorization", authorization("AWS4", [id, secret], scope, request, &target, &headers)));
+    Ok(headers)
+}
+
+/// The headers that sign a `request` without a query for Google Cloud Storage, with the id and secret of an HMAC key.
+/// With a `generation`, the request applies only to that version of its object; 0 stands for none.
+#[must_use]
+pub fn sign_google_storage(
+    key: [&str; 2],
+    request: &SignableRequest<'_>,
+    generation: Option<u64>,
+) -> Vec<(&'static str, String)> {
+    let mut headers =
+        vec![("x-goog-content-sha256", sha256_hex(request.body)), ("x-goog-date", timestamp(request))];
+    headers.extend(generation.map(|number| ("x-goog-if-generation-match", number.to_string())));
+    let target = format!("{}\n", request.target);
+    headers.push((
+        "authorization",
+        authorization("GOOG4", key, ["auto", "storage"], request, &target, &headers),
+    ));
+    headers
+}
+
+fn timestamp(request: &SignableRequest<'_>) -> String {
     let at = to_datetime(request.at);
     let day = format!("{:04}{:02}{:02}", at.year(), u8::from(at.month()), at.day());
-    let time = format!("{day}T{:02}{:02}{:02}Z", at.hour(), at.minute(), at.second());
-    let mut headers = vec![("x-amz-date", time.clone())];
-    headers.extend(token.map(|token| ("x-amz-security-token", token.to_owned())));
+    format!("{day}T{:02}{:02}{:02}Z", at.hour(), at.minute(), at.second())
+}
 
+/// `target` is in canonical form, and `headers` are sorted.
+fn authorization(
+    variant: &str,
+    [id, secret]: [&str; 2],
+    [region, service]: [&str; 2],
+    request: &SignableRequest<'_>,
+    target: &str,
+    headers: &[(&str, String)],
+) -> String {
+    let time = timestamp(request);
+    let algorithm = format!("{variant}-HMAC-SHA256");
     let names = headers.iter().fold("host".to_owned(), |names, (name, _value)| names + ";" + name);
     let lines = headers
         .iter()
         .fold(format!("host:{}\n", request.host), |lines, (name, value)| format!("{lines}{name}:{value}\n"));
-    let canonical =
-        [request.method, &canonical_target(request.target), &lines, &names, &sha256_hex(request.body)]
-            .join("\n");
-    let scope = [&day, &scheme.region, &scheme.service, "aws4_request"];
-    let key = scope.iter().fold(format!("AWS4{secret}").into_bytes(), |key, part| mac(&key, part));
+    let canonical = [request.method, target, &lines, &names, &sha256_hex(request.body)].join("\n");
+    let terminator = format!("{}_request", variant.to_ascii_lowercase());
+    let scope = [time.get(..8).unwrap_or_default(), region, service, &terminator];
+    let key = scope.iter().fold(format!("{variant}{secret}").into_bytes(), |key, part| mac(&key, part));
     let scope = scope.join("/");
-    let signature = HEXLOWER
-        .encode(&mac(&key, &[ALGORITHM, &time, &scope, &sha256_hex(canonical.as_bytes())].join("\n")));
-    headers.push((
-        "authorization",
-        format!("{ALGORITHM} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"),
-    ));
-    Ok(headers)
+    let signed = [algorithm.as_str(), &time, &scope, &sha256_hex(canonical.as_bytes())].join("\n");
+    let signature = HEXLOWER.encode(&mac(&key, &signed));
+    format!("{algorithm} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}")
 }
 
 pub(crate) fn key(credential: &str) -> Result<(&str, &str), CredentialFormatError> {

@@ -35,6 +35,16 @@ fn aws_signatures_are_those_of_its_sdk() {
 }
 
 #[test]
+fn a_request_to_google_storage_is_signed_with_its_generation() {
+    let request = SignableRequest { method: "PUT", target: "/b/a%407", ..REQUEST };
+    let headers = sigv4::sign_google_storage(["ID", "secret"], &request, Some(7));
+    let expected = "GOOG4-HMAC-SHA256 Credential=ID/20231114/auto/storage/goog4_request, \
+        SignedHeaders=host;x-goog-content-sha256;x-goog-date;x-goog-if-generation-match, \
+        Signature=1bf66d42db54fd91aa9295a5810c5ab24a651e52450b19dc6d6e6154f9a2944b";
+    assert_eq!(headers.last().unwrap().1, expected);
+}
+
+#[test]
 fn a_described_text_is_signed() {
     let sign = "{{method}} {{host}} {{path}} {{timestamp}} {{timestamp_ms}} {{body_sha256}} {{body}}";
     for (encoding, signature) in [

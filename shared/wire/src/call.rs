@@ -114,6 +114,17 @@ pub enum CallPurpose {
     Background(base::Only<3, BackgroundMode>),
     /// A client's request of the operation `extension`, with its path.
     Extension(base::Only<4, String>),
+    /// The rest of a background response that another call has started. The body is not sent to the provider.
+    Resumption(base::Only<4, Box<ProviderResponse>>),
+}
+
+/// A response that a provider runs in the background.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderResponse {
+    /// The provider's id for it.
+    pub id: String,
+    /// The name of the key whose account has it.
+    pub key: Option<Name>,
 }
 
 /// The method and target of a request whose operation has no path of its own.

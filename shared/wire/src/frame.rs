@@ -54,6 +54,8 @@ impl FrameKind {
     pub const COMPRESSED: Self = Self(0x802b);
     /// Before a call's head, asks for the same frame in return when the call starts; no payload. Needs format level 3.
     pub const CONFIRM_START: Self = Self(0x002c);
+    /// Ends a call, and leaves its background response running at the provider; no payload. Needs format level 4.
+    pub const DETACH: Self = Self(0x002d);
     /// A request whose type follows from the stream's purpose; see [`crate::exchange`].
     pub const RPC_REQUEST: Self = Self(0x8030);
     /// The response to [`FrameKind::RPC_REQUEST`].
@@ -83,6 +85,7 @@ impl FrameKind {
                 | Self::BLOCKS_ACK
                 | Self::COMPRESSED
                 | Self::CONFIRM_START
+                | Self::DETACH
                 | Self::RPC_REQUEST
                 | Self::RPC_REPLY
                 | Self::STORE_REPORT
@@ -100,7 +103,7 @@ impl FrameKind {
     pub const fn limit(self) -> usize {
         match self {
             Self::DATA | Self::BLOCK | Self::COMPRESSED => MAX_DATA,
-            Self::MESSAGE_END | Self::CONFIRM_START => 0,
+            Self::MESSAGE_END | Self::CONFIRM_START | Self::DETACH => 0,
             _other => MAX_MESSAGE,
         }
     }

@@ -1,10 +1,12 @@
 //! A response that a provider runs in the background, presented as an ordinary event stream.
 //!
 //! The stream polls the provider, or resumes its events after a lost connection, with the key that made the request.
-//! Closing a connection does not stop such a response, so a stream that is dropped early cancels it.
+//! Closing a connection does not stop such a response, so a stream that is dropped early cancels it, unless it was
+//! detached for another call to resume.
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{Mono, Only, ToolUses, Usage};
@@ -42,6 +44,7 @@ const CANCEL_TRIES: usize = 3;
 pub(crate) struct AccountClient {
     /// The response's id while the provider runs it in the background.
     id: Lock<Option<String>>,
+    is_detached: AtomicBool,
     /// The tokens and the hosted tools of the latest response object that had any.
     usage: Lock<Option<Usage>>,
     host: Host,
@@ -87,19 +90,7 @@ impl UpstreamAttempt<'_> {
             return Ok((response, sent, auth));
         }
         let shared = self.shared;
-        let options = &self.shared.options;
-        let client = Arc::new(AccountClient {
-            id: Lock::default(),
-            usage: Lock::default(),
-            host: shared.host.clone(),
-            tls: options.tls.clone(),
-            keep_alive: shared.keep_alive,
-            instance: Arc::clone(permit.instance()),
-            credential: permit.credential().cloned(),
-            call: CallHead { headers: Vec::new(), ..self.call.clone() },
-            memory: options.responses.for_tenant(&self.call.tenant),
-            max_bytes: options.max_reply,
-        });
+        let client = self.account_client(permit);
         if is_invalid {
             let (head, body) = response.into_parts();
             let error = shared
@@ -125,6 +116,41 @@ impl UpstreamAttempt<'_> {
         let response =
             starting.await.unwrap_or(Err(UpstreamFault::Deadline)).map_err(ExchangeError::from_fault)?;
         Ok((response, sent, auth))
+    }
+
+    /// Polls the response `id`, as if the provider had just queued it.
+    pub(super) async fn resume(
+        &self,
+        id: &str,
+        permit: &InstancePermit,
+        progress: &mut AttemptProgress,
+    ) -> Result<(Response<RawBody>, Mono, Option<RequestAuth>), ExchangeError> {
+        let client = self.account_client(permit);
+        let started = self.now();
+        progress.connected = Some(started);
+        progress.background = Some(Arc::clone(&client));
+        let follower = Follower { client, events: None, seen: None, started, failing_since: None };
+        let queued = RawBody::from_bytes(background::queued(id, self.call.model.as_str(), 0));
+        let response = follower.start(Response::new(queued)).await.map_err(ExchangeError::from_fault)?;
+        Ok((response, started, None))
+    }
+
+    fn account_client(&self, permit: &InstancePermit) -> Arc<AccountClient> {
+        let shared = self.shared;
+        let options = &self.shared.options;
+        Arc::new(AccountClient {
+            id: Lock::default(),
+            is_detached: AtomicBool::new(false),
+            usage: Lock::default(),
+            host: shared.host.clone(),
+            tls: options.tls.clone(),
+            keep_alive: shared.keep_alive,
+            instance: Arc::clone(permit.instance()),
+            credential: permit.credential().cloned(),
+            call: CallHead { headers: Vec::new(), ..self.call.clone() },
+            memory: options.responses.for_tenant(&self.call.tenant),
+            max_bytes: options.max_reply,
+        })
     }
 }
 
@@ -273,9 +299,14 @@ impl AccountClient {
         *self.usage.lock()
     }
 
+    /// Lets the response run on after this call.
+    pub(crate) fn detach(&self) {
+        self.is_detached.store(true, Ordering::Relaxed);
+    }
+
     /// Cancels the response, unless it has ended. The task ends once its usage is recorded.
     pub(crate) fn begin_cancellation(self: &Arc<Self>) -> Option<Task<()>> {
-        let id = self.id.lock().take()?;
+        let id = self.id.lock().take().filter(|_id| !self.is_detached.load(Ordering::Relaxed))?;
         Some(self.host.spawn("background-cancel", Arc::clone(self).cancel(id)))
     }
 

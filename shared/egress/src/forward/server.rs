@@ -14,6 +14,7 @@ use wire::call::{AttemptNote, CallHead, CallTail, ReplyHead};
 use wire::catalog::Operation;
 use wire::frame::FrameKind;
 
+use crate::call::background::AccountClient;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::forward::{encoding, read_end};
 use crate::pool::EgressState;
@@ -106,7 +107,7 @@ async fn serve(
         biased;
         error = given_up => return Err(error),
         () = stopped => return Err(MeshError::Stopped),
-        error = wait_for_reset(receiver, inbound.as_ref()) => return tail_after_reset(error, progress).await,
+        error = wait_for_reset(receiver, inbound.as_ref(), None) => return tail_after_reset(error, progress).await,
         exchange = async {
             connection.wait_for_cancellations().await;
             serve_in_turn(egress, call, body, &mut progress, confirms_start.then_some(&mut *sender)).await
@@ -198,7 +199,11 @@ async fn body(
 
 /// Waits until the caller cancels the call, and meanwhile passes its data to `inbound` with backpressure. A clean end
 /// of the stream is not a cancellation. Cancel safe.
-async fn wait_for_reset(receiver: &mut FrameReceiver, inbound: Option<&InboundSender>) -> MeshError {
+async fn wait_for_reset(
+    receiver: &mut FrameReceiver,
+    inbound: Option<&InboundSender>,
+    background: Option<&AccountClient>,
+) -> MeshError {
     loop {
         let permit = match inbound {
             Some(inbound) => inbound.reserve().await.ok(),
@@ -209,6 +214,12 @@ async fn wait_for_reset(receiver: &mut FrameReceiver, inbound: Option<&InboundSe
                 if let Some(permit) = permit {
                     permit.send(frame.payload);
                 }
+            }
+            Ok(Some(frame)) if frame.kind == FrameKind::DETACH => {
+                if let Some(client) = background {
+                    client.detach();
+                }
+                return MeshError::Reset;
             }
             // A newer caller may send other frames. None of them cancels the call.
             Ok(Some(_frame)) => {}
@@ -251,11 +262,12 @@ async fn relay_response(
     }
     sender.send(FrameKind::REPLY_HEAD, &head).await?;
     let stopped = sender.stopped();
+    let background = body.account_client();
     let gone = async {
         tokio::select! {
             biased;
             () = stopped => MeshError::Stopped,
-            error = wait_for_reset(receiver, inbound.as_ref()) => error,
+            error = wait_for_reset(receiver, inbound.as_ref(), background.as_deref()) => error,
         }
     };
     let mut gone = std::pin::pin!(gone);

@@ -84,10 +84,13 @@ impl<'a> SlotRequest<'a> {
 }
 
 impl TriedTargets {
-    /// The keys that a call must not use: those that the edge excludes, and all but the one that opened its MCP session.
+    /// The keys that a call must not use: those that the edge excludes, and all but the one that opened its MCP session
+    /// or started its background response.
     pub(crate) fn excluded_for(shared: &EgressState, call: &CallHead) -> Self {
         let only = if let Some(McpCall { owner: Some(SessionOwner::Provider(key)), .. }) = call.mcp() {
             key.as_ref()
+        } else if let CallPurpose::Resumption(response) = &call.purpose.0 {
+            response.0.key.as_ref()
         } else {
             None
         };

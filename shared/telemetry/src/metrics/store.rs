@@ -16,7 +16,7 @@ metrics! {
             "Events of the response store, by event (`stored`, `too_large`, `fetched`, \
              `peer_unreachable`, `id_refused`, `disk_error`)";
         background: Counter[event] = "portolan_store_background",
-            "Background responses, by event (`started`, `interrupted`)";
+            "Background responses, by event (`started`, `suspended`, `resumed`, `interrupted`)";
         transfers: Counter[event] = "portolan_store_transfers",
             "Stored objects that changed edges or wait for the bucket, by event (`handed_over`, \
              `batch_taken_over`, `bucket_deferred`)";
