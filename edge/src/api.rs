@@ -15,7 +15,7 @@ mod passthrough;
 pub(crate) mod playground;
 mod realtime;
 mod registration;
-mod responses;
+pub(crate) mod responses;
 pub(crate) mod router;
 pub(crate) mod stored;
 pub(crate) mod verification;
@@ -95,8 +95,10 @@ impl EndpointRequest {
         let arrival =
             edge.arrive(RequestHead { request, key, target, connection, headers }, CallOrigin::Endpoint);
         let token = self.token.clone();
+        let stored_user = self.head.extensions.get::<base::UserHash>().copied();
         async move {
             let mut arrival = arrival?;
+            arrival.attribution.default_user(stored_user);
             (arrival.debug, arrival.uri, arrival.token) = (debug, uri, token);
             pipeline::call_boxed(&edge, arrival, RequestBody::Buffered(Some(body))).await
         }

@@ -298,6 +298,7 @@ async fn start_background_tasks(
     };
     regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));
+    drop(host.spawn("resumption", crate::api::responses::resume::watch(Arc::clone(edge))));
     erasure::start(edge, objects, &config.data, background.clone());
     siblings::share_chunks(Arc::clone(edge), background.clone());
     drop(host.spawn("readiness", readiness::watch(Arc::clone(edge), background.clone())));

@@ -118,7 +118,8 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Box<Arrival>, body: RequestB
             if let CallOrigin::DryRun(dry_run) = &request.arrival.origin {
                 return edge.dispatcher.preview(dry_run, &request, &call, *route, &permit);
             }
-            optional.background = edge.background.prepare(&request, &call, &route);
+            optional.background =
+                edge.background.prepare(&request, &call, &route, optional.body.take().map(|body| *body));
             let guard = ResponseGuard::of(optional.policy.as_ref(), &request.arrival);
             // From here on `state` settles and reports the call exactly once, at the latest when it is dropped.
             let (state, headers) = edge.settlement.open(request, &call, *permit, optional.hooks());
@@ -162,6 +163,9 @@ async fn accept(
         ClaimOutcome::Repeat(first) => {
             return edge.admission.admit_replay(request).await.map(|()| Accepted::Repeat(Box::new(first)));
         }
+    }
+    if received.references.is_stored_background(&edge.responses, &request.caller) {
+        optional.body = Some(Box::new(received.content.clone()));
     }
     // A guard's time is not part of the upload, and a replay does not pay for a guard again.
     optional.policy =
@@ -327,6 +331,8 @@ struct OptionalStages {
     recorder: Option<Arc<ResponseRecorder>>,
     policy: Option<Arc<CallPolicy>>,
     background: Option<Box<BackgroundRun>>,
+    /// The body of a background response's request, which another process may have to repeat.
+    body: Option<Box<bytes::Bytes>>,
 }
 
 impl OptionalStages {
@@ -340,6 +346,7 @@ impl OptionalStages {
         }
         hooks.extend(self.cache.slot.clone().map(|slot| slot as Arc<dyn CallHook>));
         hooks.extend(self.recorder.clone().map(|recorder| recorder as Arc<dyn CallHook>));
+        hooks.extend(self.background.as_ref().and_then(|run| run.hook()));
         hooks
     }
 

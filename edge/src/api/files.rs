@@ -14,6 +14,7 @@ use crate::api::stored::{self, BatchRequest};
 use crate::identity::Caller;
 use crate::ingress::{self, PathError, RequestBody, headers};
 use crate::limits::LimitPermits;
+use crate::pipeline::arrival::submitter;
 use crate::pipeline::upload::{MultipartForm, body, body_tags, media_type};
 use crate::rejection::{HandlerResult, Rejection};
 
@@ -40,7 +41,9 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
         ("POST", []) => {
             media_type::check_json_headers(&endpoint.head.headers)?;
             let mut tags = headers::parse_attribution(&endpoint.head.headers)?.tags;
-            let mut attribution = stored::submitter::describe(endpoint, &caller);
+            let EndpointRequest { edge, head, connection, .. } = endpoint;
+            let mut attribution =
+                submitter::describe(&edge.host, &head.uri, &head.headers, connection.location, &caller);
             let body = body::read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;
             let mut body = crate::pipeline::upload::json_text::without_mark(body);
             if body_tags::read_json(ClientApi::Openai, &json::IndexedJson::new(body.clone()), &mut tags)? {

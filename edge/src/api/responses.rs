@@ -2,6 +2,7 @@
 //! Each request counts once against the client's limits.
 
 mod background;
+pub(crate) mod resume;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

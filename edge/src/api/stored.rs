@@ -14,7 +14,6 @@ mod results;
 pub(crate) mod resumable;
 mod runner;
 mod store;
-pub(crate) mod submitter;
 mod transfer;
 
 use std::collections::BTreeSet;
@@ -32,6 +31,7 @@ use wire::stored::{ObjectOwner, StoredOperation, StoredRequest};
 use crate::config::{Config, FilesConfig};
 use crate::identity;
 use crate::ingress::ResponseBody;
+use crate::pipeline::arrival::submitter;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::wait_group::WaitGroup;
 use crate::rejection::Rejection;

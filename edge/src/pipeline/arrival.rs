@@ -2,6 +2,7 @@
 
 pub(crate) mod directives;
 pub(crate) mod origin;
+pub(crate) mod submitter;
 pub(crate) mod tap;
 
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::limits::LimitPermits;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::overrides::Overrides;
 use crate::rejection::Rejection;
-use origin::CallOrigin;
+use origin::{CallOrigin, Resumption};
 use tap::CallTap;
 
 /// A call whose request head has arrived and whose body has not been read.
@@ -162,6 +163,11 @@ impl Arrival {
     /// The mode in which the provider of `model` is asked to run the call in the background, if it is.
     pub(crate) fn background_at(&self, model: &Model) -> Option<BackgroundMode> {
         self.background.filter(|_mode| model.dialect == Dialect::Responses && model.provider.is_some())
+    }
+
+    /// Set if the call follows a background response that another has started.
+    pub(crate) fn resumption(&self) -> Option<&Resumption> {
+        if let CallOrigin::Resumption(resumption) = &self.origin { Some(resumption) } else { None }
     }
 
     pub(crate) const fn is_dry_run(&self) -> bool {

@@ -1,11 +1,15 @@
 //! Background responses of the Responses API.
 //!
 //! Such a response is an ordinary streamed call that a task reads instead of its client. It therefore keeps its hold
-//! and its slots until it ends, and is settled and stored like any other. It never moves or runs again: a stopping edge
-//! waits for it until the drain times out. Other edges find it through a *locator*, a stored record that never changes.
+//! and its slots until it ends, and is settled and stored like any other. It never runs again: a stopping edge
+//! [suspends](suspension) it, or else waits for it until the drain times out.
+//!
+//! Other edges find it through *locators*, numbered records that never change. One with an even number names a runner,
+//! and the next one, if it exists, states that this runner has suspended the response.
 
 mod log;
 mod run;
+pub(crate) mod suspension;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,15 +19,17 @@ use base::Code;
 use egress::MemoryBudget;
 use runtime::{Lock, StopHandle};
 use tokio::sync::watch;
-use wire::responses::BackgroundRunner;
+use wire::responses::{BackgroundRunner, StoreRecord};
 use wire::stored::{BackgroundAction, ObjectOwner};
 
+use crate::config::Config;
 use crate::identity::Caller;
 use crate::ingress::ResponseBody;
 use crate::pipeline::destination::clearance::Clearance;
 use crate::pipeline::settle::wait_group::WaitGroup;
 use crate::pipeline::store::ResponseStore;
 use crate::pipeline::store::lookup::LookupError;
+use crate::pipeline::store::storage::Storage;
 use crate::rejection::Rejection;
 use log::EventLog;
 pub(crate) use run::BackgroundRun;
@@ -44,6 +50,8 @@ const CANCEL_TIME: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct BackgroundResponses {
     store: Arc<ResponseStore>,
+    /// The place of suspended responses; `None` if no later process would find them.
+    pub(crate) suspended: Option<Storage>,
     /// The calls that a drain waits for.
     pending: WaitGroup,
     process: std::sync::OnceLock<u64>,
@@ -58,18 +66,27 @@ pub(crate) struct BackgroundResponses {
 #[derive(Debug)]
 struct Job {
     clearance: Clearance,
+    suspension: Option<Arc<suspension::Suspension>>,
     cancel: StopHandle,
     log: watch::Sender<EventLog>,
 }
 
-/// The id under which the locator of the response `id` is stored.
-pub(crate) fn locator_id(id: &str) -> String {
-    format!("runner of {id}")
+/// The id under which a locator of the response `id` is stored.
+pub(crate) fn locator_id(id: &str, number: u32) -> String {
+    if number == 0 { format!("runner of {id}") } else { format!("runner {number} of {id}") }
 }
 
 impl BackgroundResponses {
-    pub(crate) fn new(store: &Arc<ResponseStore>, pending: &WaitGroup) -> Self {
+    pub(crate) fn new(store: &Arc<ResponseStore>, pending: &WaitGroup, config: &Config) -> Self {
+        let disk =
+            config.deregister.is_none().then(|| Storage::Disk(store.node.host.clone(), config.data.clone()));
         Self {
+            suspended: store
+                .bucket
+                .clone()
+                .map(Storage::Bucket)
+                .or(disk)
+                .filter(|_storage| store.config.persist),
             store: Arc::clone(store),
             pending: pending.clone(),
             process: std::sync::OnceLock::new(),
@@ -83,7 +100,7 @@ impl BackgroundResponses {
     /// Serves a client's request about a response whose locator names `runner`.
     ///
     /// # Errors
-    /// [`Code::NotFound`] if the response has ended and only the store may have it; [`RESTARTED`].
+    /// [`Code::NotFound`] if the response is suspended, or has ended and only the store may have it; [`RESTARTED`].
     pub(crate) async fn serve(
         &self,
         caller: &Caller,
@@ -97,25 +114,38 @@ impl BackgroundResponses {
         }
         let key = (caller.owner(), id);
         let job = self.jobs.lock().get(&key).cloned().ok_or(LookupError::NotFound)?;
+        let mut log = job.log.subscribe();
         match action {
             BackgroundAction::Get => {}
             BackgroundAction::Stream(from) => {
                 job.clearance.check(caller)?;
-                return Ok(log::read(&self.store.node, job.log.subscribe(), from));
+                return Ok(log::read(&self.store.node, log, from));
             }
             BackgroundAction::Cancel | BackgroundAction::Delete => {
                 job.cancel.stop();
-                drop(job.log.subscribe().wait_for(EventLog::has_ended).await);
+                // The log of a suspended response closes without an end, once nothing holds its job.
+                drop(job);
+                log.wait_for(EventLog::has_ended).await.map_err(|_closed| LookupError::NotFound)?;
             }
         }
         if action == BackgroundAction::Delete {
             self.jobs.lock().remove(&key);
         }
-        let response = job.log.borrow().response();
+        let response = log.borrow().response();
         Ok(ResponseBody::buffered(response))
     }
 
-    /// Fails the responses that have outlasted the drain, and waits until they are stored and settled.
+    /// Stores a copy of `template` as a locator of the response `id`.
+    pub(crate) async fn add_locator(&self, template: &StoreRecord, id: &str, number: u32) {
+        let created = self.store.node.host.wall();
+        let locator =
+            Arc::new(StoreRecord { ids: vec![locator_id(id, number)], created, ..template.clone() });
+        if self.store.insert(Arc::clone(&locator)) {
+            self.store.persist(locator).await;
+        }
+    }
+
+    /// Suspends or fails the responses that have outlasted the drain, and waits until they are stored and settled.
     pub(crate) async fn interrupt(&self) {
         let is_running = self.jobs.lock().values().any(|job| !job.log.borrow().has_ended());
         self.interrupted.stop();

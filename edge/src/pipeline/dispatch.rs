@@ -346,6 +346,17 @@ impl Dispatcher {
         {
             outbound.head.purpose.0 = CallPurpose::Background(mode.into());
         }
+        if let Some(resumption) = open.arrival.resumption() {
+            let purpose = &mut outbound.head.purpose.0;
+            if !matches!(purpose, CallPurpose::Background(_))
+                || target.0.candidate.model.name != resumption.model
+            {
+                let why =
+                    dialect::canon::ConversionError::new("model", "no longer runs background responses");
+                return Err(OutboundError::Unsupported(why.into()));
+            }
+            *purpose = CallPurpose::Resumption(base::Only(Box::new(resumption.at_provider.clone())));
+        }
         open.mark_continuation(&mut outbound);
         Ok(Box::new(outbound))
     }

@@ -86,7 +86,8 @@ async fn read_expanded(
     };
     if let Some(mode) = request.background() {
         // The line of a batch runs in the background as it is.
-        let is_detached = matches!(arrival.origin, CallOrigin::Client) && target.verb == CallKind::Chat;
+        let is_detached = matches!(arrival.origin, CallOrigin::Client | CallOrigin::Resumption(_))
+            && target.verb == CallKind::Chat;
         if is_detached && !host.formats().supports(Feature::BackgroundResponses) {
             let hint = "needs format level 3; use `stream`, or ask your operator to finish the upgrade";
             return Err(dialect::canon::ConversionError::new("background", hint).into());
@@ -143,6 +144,13 @@ impl References {
                 .expansion
                 .as_ref()
                 .is_some_and(|one| one.store || one.has_references || !one.chain.is_empty())
+    }
+
+    /// Whether the request is for a background response that will be stored.
+    pub(crate) fn is_stored_background(&self, store: &ResponseStore, caller: &Caller) -> bool {
+        self.background.is_some()
+            && self.expansion.as_ref().is_some_and(|one| one.store)
+            && expand::stores_responses(store, caller)
     }
 
     /// `caller` within the residency of the stored items that the request uses, if they have one.

@@ -44,7 +44,7 @@ use wire::prompt::PromptChain;
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
-use crate::pipeline::destination::{self, Destination, Scenario, Sender};
+use crate::pipeline::destination::{self, Approach, Destination, Scenario, Sender};
 use crate::pipeline::route_trace::RouteTrace;
 use crate::regions::SteeringContext;
 pub(crate) use call_route::CallRoute;
@@ -171,6 +171,9 @@ impl<'a> RoutingContext<'a> {
 /// [`RouteError`] if it has no target.
 fn route(context: &RoutingContext<'_>) -> Result<Box<CallRoute>, RouteError> {
     let resolved_route = &*resolve(context)?;
+    if let Some(resumption) = context.arrival.resumption() {
+        return route_back(&resumption.model, resolved_route, context);
+    }
     let (with_canaries, rollouts) = rollouts::assign(resolved_route, None, context);
     match substitutes::route_over(with_canaries.as_ref().unwrap_or(resolved_route), context) {
         Ok(mut route) => {
@@ -180,6 +183,27 @@ fn route(context: &RoutingContext<'_>) -> Result<Box<CallRoute>, RouteError> {
         }
         Err(error) => last_resort::route_after(error, resolved_route, context),
     }
+}
+
+/// Routes a call to the `model` that already runs it, which may be a canary or the last resort.
+#[cold]
+fn route_back(
+    model: &ModelName,
+    resolved_route: &Arc<ResolvedRoute>,
+    context: &RoutingContext<'_>,
+) -> Result<Box<CallRoute>, RouteError> {
+    let all = rollouts::with_canaries(resolved_route, context.caller.routes());
+    let all = all.map_or_else(|| Arc::clone(resolved_route), Arc::new);
+    let last_resort = all.last_resort().map(|route| (route, ModelRole::LastResort));
+    for (route, role) in std::iter::once((&all, context.target_role())).chain(last_resort) {
+        let route = context.call.with_chosen_apis(route);
+        if let Some(found) = route.candidates().find(|one| one.model.name == *model)
+            && let Ok(destination) = context.sender().check(found, Approach::new(&route, role, found))
+        {
+            return route_to(destination, context);
+        }
+    }
+    Err(RouteError::ModelNotFound)
 }
 
 /// The models that may serve a call before its cost is considered; `None` if there is none. Unlike [`route`], this needs

@@ -108,7 +108,7 @@ impl Edge {
             retired: tokio::sync::Notify::new(),
             pacer,
             uploads: Uploads::new(&node, config),
-            background: Arc::new(BackgroundResponses::new(&responses, &settlement.pending)),
+            background: Arc::new(BackgroundResponses::new(&responses, &settlement.pending, config)),
             responses,
             guardrails: Arc::new(Guardrails::start(&node, &admission, providers, &config.data, stop)),
             idempotency: IdempotencyStore::start(

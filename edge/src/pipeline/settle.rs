@@ -298,6 +298,7 @@ impl CallState {
             }
             open.billing.meter = CostMeter::of(open);
             open.count_output(&[]);
+            open.hooks.iter().for_each(|hook| hook.on_response_started(open));
             if let Some((attempt, _)) = &open.attempts.last {
                 open.services.reporter.metrics.answered(&attempt.path);
             }

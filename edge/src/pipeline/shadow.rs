@@ -111,7 +111,12 @@ impl ShadowSender {
 
     /// Samples a call whose response has started, and starts its copy. Never waits.
     pub(crate) fn sample(self: &Arc<Self>, call: &ParsedCall, state: &mut CallState) {
-        let Some(open) = state.view().filter(|open| open.caller.principal().allows_shadow) else { return };
+        let Some(open) = state
+            .view()
+            .filter(|open| open.caller.principal().allows_shadow && open.arrival.resumption().is_none())
+        else {
+            return;
+        };
         let is_sampled = |settings: &&ShadowTraffic| {
             self.node.rng.next_u64() % u64::from(ShadowTraffic::ALL_CALLS) < u64::from(settings.per_million)
         };

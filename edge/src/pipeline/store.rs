@@ -12,6 +12,7 @@ pub(crate) mod peers;
 mod quota;
 pub(crate) mod remote;
 pub(crate) mod sealed;
+pub(crate) mod storage;
 mod table;
 
 use std::collections::BTreeSet;

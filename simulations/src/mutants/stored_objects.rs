@@ -3,6 +3,7 @@
 //! - `retained`: every acknowledged object can be read at every running edge, and every batch completes.
 //! - `once`: the model gets no line of a batch twice, and each line has one result.
 //! - `settled`: a background response runs once, ends alike at every edge, and is charged once.
+//! - `intact`: a damaged object is neither served nor sent to a model.
 //! - `erased`: what is deleted, expired or beyond a quota cannot be read, and leaves the bucket.
 //! - `refused`: what needs an unavailable bucket gets 503, and nothing else fails.
 
@@ -12,22 +13,25 @@ pub(super) mod drill;
 use base::mutant::Mutant;
 use http::Method;
 use serde_json::json;
+use test_kit::bucket::Vendor;
 
 use crate::deployment::chain;
 use crate::engine::{EngineOptions, World, run};
 use crate::invariants::Violation;
-use drill::{BUCKET, CENTRAL, Drill, EDGES, STORE, StepResult, text};
+use drill::{BUCKET, CENTRAL, Drill, EDGES, STORE, StepResult, id_of, text};
 
 /// One sequence of faults.
 #[derive(Clone, Copy, Debug)]
 enum Story {
     Handover,
-    LostEdges,
+    LostEdges(Vendor),
     Outage,
     Migration,
     Erasure,
     Retention,
     Background,
+    Restart,
+    Damage,
     LostResults,
 }
 
@@ -35,12 +39,15 @@ enum Story {
 pub(super) fn play_all(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
     let all = [
         Story::Handover,
-        Story::LostEdges,
+        Story::LostEdges(Vendor::Amazon),
         Story::Outage,
         Story::Migration,
         Story::Erasure,
         Story::Retention,
         Story::Background,
+        Story::Restart,
+        Story::Damage,
+        Story::LostEdges(Vendor::Google),
         Story::LostResults,
     ];
     all.into_iter().flat_map(|story| play(story, seed, mutant)).collect()
@@ -64,11 +71,13 @@ async fn perform(world: World, story: Story) -> StepResult<Vec<Violation>> {
     let mut drill = Drill::new(world).await?;
     let ended = match story {
         Story::Handover => Box::pin(handover(&mut drill)).await,
-        Story::LostEdges => Box::pin(lost_edges(&mut drill)).await,
+        Story::LostEdges(vendor) => Box::pin(lost_edges(&mut drill, vendor)).await,
         Story::Outage => Box::pin(outage(&mut drill)).await,
         Story::Migration => Box::pin(migration(&mut drill)).await,
         Story::Erasure => Box::pin(erasure(&mut drill)).await,
         Story::Background => Box::pin(background::play(&mut drill)).await,
+        Story::Restart => Box::pin(background::restart(&mut drill)).await,
+        Story::Damage => Box::pin(damage(&mut drill)).await,
         Story::LostResults => Box::pin(lost_results(&mut drill)).await,
         Story::Retention => Box::pin(retention(&mut drill)).await,
     };
@@ -112,7 +121,8 @@ async fn handover(drill: &mut Drill) -> StepResult {
 }
 
 /// One runner is destroyed. Another loses the bucket, and returns after its batch was taken over.
-async fn lost_edges(drill: &mut Drill) -> StepResult {
+async fn lost_edges(drill: &mut Drill, vendor: Vendor) -> StepResult {
+    drill.bucket.lock().vendor = vendor;
     let [first, second, ..] = EDGES;
     drill.start(&EDGES, BUCKET).await?;
     drill.bucket.lock().fails_after_every = 9;
@@ -179,6 +189,45 @@ async fn erasure(drill: &mut Drill) -> StepResult {
     drill.sleep(55).await;
     drill.require_keys("acme@", 1);
     drill.check_batches(0).await
+}
+
+/// One byte changes in a file on a disk, and in a file and a response in the bucket.
+async fn damage(drill: &mut Drill) -> StepResult {
+    let [first, second, _third, remote] = EDGES;
+    drill.start(&[remote], "").await?;
+    drill.start(&[first, second], BUCKET).await?;
+    let url = "/v1/chat/completions";
+    let body = json!({"model": "chat", "messages": [{"role": "user", "content": "aaaaaaaa"}]});
+    let line = json!({"custom_id": "1", "method": "POST", "url": url, "body": body}).to_string();
+    let on_disk = id_of(&drill.upload(remote, &line).await?)?;
+    let in_bucket = id_of(&drill.upload(first, &line).await?)?;
+    let response = drill.respond(first, None).await?;
+    drill.destroy(first)?;
+    let damaged = |bytes: &[u8]| {
+        let at = bytes.windows(8).position(|window| window == b"aaaaaaaa");
+        bytes
+            .iter()
+            .enumerate()
+            .map(|(index, byte)| if Some(index) == at { b'b' } else { *byte })
+            .collect::<bytes::Bytes>()
+    };
+    let disk = drill.machine(remote)?.disk();
+    let path = std::path::PathBuf::from(format!("/data/files/{on_disk}.data"));
+    runtime::write_atomic(&*disk, &path, damaged(line.as_bytes())).await?;
+    for (bytes, ..) in drill.bucket.lock().objects.values_mut() {
+        *bytes = damaged(bytes);
+    }
+    drill.sleep(6).await;
+    drill.expect("intact", second, (Method::GET, &format!("/v1/responses/{response}")), 404).await?;
+    for (edge, file) in [(remote, on_disk), (second, in_bucket)] {
+        drill.expect("intact", edge, (Method::GET, &format!("/v1/files/{file}/content")), 503).await?;
+        let order = json!({"input_file_id": file, "endpoint": url, "completion_window": "24h"});
+        let batch = id_of(&drill.post(edge, "/v1/batches", &order).await?)?;
+        drill.sleep(6).await;
+        let state = drill.batch(&batch).await?;
+        drill.require("intact", text(&state, "/status") == "failed", state.to_string());
+    }
+    Ok(())
 }
 
 /// An edge restarts without the results of a running batch.
@@ -248,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_bucket_keeps_the_objects_of_lost_edges_and_no_line_runs_twice() {
-        assert_eq!(play(Story::LostEdges, 1, None), []);
+        assert_eq!(play(Story::LostEdges(Vendor::Amazon), 1, None), []);
     }
 
     #[test]
@@ -274,6 +323,21 @@ mod tests {
     #[test]
     fn background_responses_end_and_are_charged_once_whatever_befalls_their_edges() {
         assert_eq!(play(Story::Background, 1, None), []);
+    }
+
+    #[test]
+    fn a_background_response_outlives_restarts_without_a_bucket() {
+        assert_eq!(play(Story::Restart, 1, None), []);
+    }
+
+    #[test]
+    fn damaged_objects_are_not_used() {
+        assert_eq!(play(Story::Damage, 1, None), []);
+    }
+
+    #[test]
+    fn no_line_runs_twice_in_a_store_with_generations_and_one_write_a_second() {
+        assert_eq!(play(Story::LostEdges(Vendor::Google), 1, None), []);
     }
 
     #[test]

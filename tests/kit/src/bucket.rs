@@ -22,7 +22,23 @@ pub struct TestBucket {
     /// If not 0, one write in this many takes effect and is answered with an error.
     pub fails_after_every: u64,
     pub ignores_preconditions: bool,
+    pub vendor: Vendor,
     writes: u64,
+    generations: BTreeMap<String, u64>,
+}
+
+/// The store whose documented or reported differences from Amazon S3 are imitated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Vendor {
+    /// None.
+    #[default]
+    Amazon,
+    /// One write of a key per second.
+    Cloudflare,
+    /// `If-Match` only without quotes.
+    Ceph,
+    /// One write of a key per second, and conditions only on generations and under Google's signature.
+    Google,
 }
 
 impl TestBucket {
@@ -35,9 +51,35 @@ impl TestBucket {
 
     fn respond(&mut self, request: &Request<Bytes>, now: WallMs) -> Response<Body> {
         let key = decode(request.uri().path().splitn(3, '/').nth(2).unwrap_or_default());
+        let written = self.objects.get(&key).map(|(_body, _version, at)| *at);
+        if let Some(wanted) = request.headers().get("x-goog-if-generation-match") {
+            let current = written.and_then(|_at| self.generations.get(&key).copied()).unwrap_or(0);
+            if request.uri().query().is_some()
+                || !request.headers()["authorization"].as_bytes().starts_with(b"GOOG4")
+            {
+                return error(400, "ExcessHeaderValues");
+            } else if *wanted != current.to_string() {
+                return error(412, "PreconditionFailed");
+            }
+        }
+        let is_limited =
+            matches!(self.vendor, Vendor::Cloudflare | Vendor::Google) && request.method() == "PUT";
+        if is_limited && written.is_some_and(|at| now.since(at).as_secs() == 0) {
+            return error(429, "TooManyRequests");
+        }
+        let mut response = self.execute(request, key.clone(), now);
+        if let Some(generation) = self.generations.get(&key).filter(|_number| self.vendor == Vendor::Google) {
+            response.headers_mut().insert("x-goog-generation", (*generation).into());
+        }
+        response
+    }
+
+    fn execute(&mut self, request: &Request<Bytes>, key: String, now: WallMs) -> Response<Body> {
+        let is_conditional = !self.ignores_preconditions && self.vendor != Vendor::Google;
         let version = self.objects.get(&key).map(|(_body, version, _at)| version.clone());
-        let header = |name: &str| request.headers().get(name).filter(|_value| !self.ignores_preconditions);
-        let if_match = header("if-match");
+        let header = |name: &str| request.headers().get(name).filter(|_value| is_conditional);
+        let quote = if self.vendor == Vendor::Ceph { "\"" } else { "" };
+        let if_match = header("if-match").map(|tag| format!("{quote}{}{quote}", tag.to_str().unwrap()));
         let if_absent = header("if-none-match").is_some();
         match (request.method().as_str(), version) {
             ("GET", _) if key.is_empty() => self.list(request.uri().query().unwrap_or_default()),
@@ -46,11 +88,14 @@ impl TestBucket {
                 self.objects.remove(&key);
                 response(204, "text/xml", body::full(""))
             }
-            ("PUT", Some(version)) if if_absent || if_match.is_some_and(|wanted| *wanted != version) => {
+            ("PUT", Some(version))
+                if if_absent || if_match.as_ref().is_some_and(|wanted| *wanted != version) =>
+            {
                 error(412, "PreconditionFailed")
             }
             ("PUT", version) if version.is_some() || if_match.is_none() => {
                 self.writes += 1;
+                self.generations.insert(key.clone(), self.writes);
                 // As at Amazon, equal contents have equal versions.
                 let digest = ring::digest::digest(&ring::digest::SHA256, request.body());
                 let version =

@@ -17,12 +17,23 @@ use crate::api::stored::locate;
 use crate::identity::Caller;
 use crate::ingress::ResponseBody;
 use crate::ingress::event_stream::disable_buffering;
+use crate::pipeline::background::suspension::MAX_WAIT;
 use crate::pipeline::background::{INTERRUPTED, RESTARTED, locator_id};
 use crate::pipeline::store::lookup::{Lookup, LookupError};
-use crate::rejection::{HandlerResult, Rejection};
+use crate::rejection::{DEFAULT_RETRY_AFTER, HandlerResult, Rejection};
 
 /// A response is reported as failed once its edge has been silent for this long, and as in progress until then.
 const LOST_AFTER: Duration = Duration::from_secs(30);
+
+/// The code of a request that must wait until a suspended response has a runner.
+const MOVING: Code = Code::Draining;
+
+/// The content of one of a response's locators.
+struct Locator {
+    number: u32,
+    runner: BackgroundRunner,
+    created: WallMs,
+}
 
 /// A client's request about the response `id`.
 pub(super) struct ResponseQuery<'a> {
@@ -49,26 +60,25 @@ impl ResponseQuery<'_> {
         let turn = local.as_ref().and_then(|record| record.turn.as_ref());
         let is_plain =
             turn.is_some_and(|turn| turn.sealed.is_none() && !background::is_background(&turn.response));
-        let located = if is_plain { None } else { self.runner().await.ok() };
-        let Some((runner, created)) = located else { return Ok(self.lookup().delete(self.id).await?) };
-        let failure = self.ask(&runner, BackgroundAction::Delete).await.err();
+        let located = if is_plain { None } else { self.locator(0).await.ok() };
+        let Some(mut locator) = located else { return Ok(self.lookup().delete(self.id).await?) };
+        let failure = self.ask_latest(&mut locator, BackgroundAction::Delete).await.err();
         if let Some(failure) =
-            failure.filter(|one| one.code() != Code::NotFound && !self.is_lost(one, &runner, created))
+            failure.filter(|one| one.code() != Code::NotFound && !self.is_lost(one, &locator))
         {
             self.stored().await.map_err(|_still_running| failure)?;
         }
         match self.lookup().delete(self.id).await {
             Ok(()) | Err(LookupError::NotFound | LookupError::Unreachable) => {
-                Ok(self.lookup().delete(&locator_id(self.id)).await?)
+                Ok(self.lookup().delete(&locator_id(self.id, 0)).await?)
             }
             Err(error) => Err(error.into()),
         }
     }
 
     async fn find(&self, action: BackgroundAction) -> Result<ResponseBody, Rejection> {
-        let has = |id: &str| self.endpoint.edge.responses.get(&self.caller.owner(), id).is_some();
         // Once this edge has the locator, a poll goes to the runner alone.
-        let is_running = has(&locator_id(self.id)) && !has(self.id);
+        let is_running = self.has(&locator_id(self.id, 0)) && !self.has(self.id);
         let stored = if is_running { Err(LookupError::NotFound) } else { self.stored().await };
         let needs_runner = match &stored {
             Ok(response) => {
@@ -79,25 +89,26 @@ impl ResponseQuery<'_> {
         if !needs_runner {
             return present(stored?, action);
         }
-        let (runner, created) = match self.runner().await {
+        let mut locator = match self.locator(0).await {
             Ok(located) => located,
             Err(error) if stored == Err(LookupError::NotFound) && !self.lookup().is_deleted(self.id) => {
                 return Err(error.into());
             }
             Err(_) => return present(stored?, action),
         };
-        let failure = match self.ask(&runner, action).await {
-            Err(failure) if [Code::NotFound, Code::MeshUnreachable, RESTARTED].contains(&failure.code()) => {
-                failure
-            }
+        let queued = background::queued(self.id, &locator.runner.model, locator.created.as_millis() / 1_000);
+        let failure = match self.ask_latest(&mut locator, action).await {
+            Err(failure) if is_absent(&failure) => failure,
             answered => return answered,
         };
-        let queued = background::queued(self.id, &runner.model, created.as_millis() / 1_000);
         match self.stored().await {
-            Err(LookupError::NotFound) if self.is_lost(&failure, &runner, created) => {
+            Err(LookupError::NotFound) if self.is_lost(&failure, &locator) => {
                 present(background::with_status(&queued, "failed", Some(INTERRUPTED)), action)
             }
-            Err(_) if action == BackgroundAction::Get && failure.code() == Code::MeshUnreachable => {
+            Err(_)
+                if action == BackgroundAction::Get
+                    && [Code::MeshUnreachable, MOVING].contains(&failure.code()) =>
+            {
                 present(background::with_status(&queued, "in_progress", None), action)
             }
             Err(LookupError::NotFound) => Err(failure),
@@ -105,10 +116,10 @@ impl ResponseQuery<'_> {
         }
     }
 
-    fn is_lost(&self, failure: &Rejection, runner: &BackgroundRunner, created: WallMs) -> bool {
+    fn is_lost(&self, failure: &Rejection, Locator { runner, created, .. }: &Locator) -> bool {
         let edge = &self.endpoint.edge;
         let is_gone = edge.responses.peers.is_unheard(&runner.edge, LOST_AFTER)
-            && edge.host.wall().since(created) >= LOST_AFTER;
+            && edge.host.wall().since(*created) >= LOST_AFTER;
         failure.code() == RESTARTED || (failure.code() == Code::MeshUnreachable && is_gone)
     }
 
@@ -118,22 +129,52 @@ impl ResponseQuery<'_> {
         Ok(lookup.response(self.id)?.turn.as_ref().ok_or(LookupError::NotFound)?.response.clone())
     }
 
-    /// The response's runner and the time at which it started.
-    async fn runner(&self) -> Result<(BackgroundRunner, WallMs), LookupError> {
+    fn has(&self, id: &str) -> bool {
+        self.endpoint.edge.responses.get(&self.caller.owner(), id).is_some()
+    }
+
+    async fn locator(&self, number: u32) -> Result<Locator, LookupError> {
         let mut lookup = self.lookup();
-        let id = locator_id(self.id);
+        let id = locator_id(self.id, number);
         if self.endpoint.edge.host.formats().supports(Feature::BackgroundResponses) {
             lookup.find(vec![id.clone()]).await?;
         }
         let locator = lookup.response(&id)?;
-        Ok((locator.runner.as_deref().cloned().ok_or(LookupError::NotFound)?, locator.created))
+        let runner = locator.runner.as_deref().cloned().ok_or(LookupError::NotFound)?;
+        Ok(Locator { number, runner, created: locator.created })
+    }
+
+    /// Advances `locator` to the response's last one, and asks its runner.
+    async fn ask_latest(
+        &self,
+        locator: &mut Locator,
+        action: BackgroundAction,
+    ) -> Result<ResponseBody, Rejection> {
+        let may_move = self.endpoint.edge.host.formats().supports(Feature::BackgroundResumption);
+        loop {
+            let next = locator.number + 1;
+            let is_outdated = self.has(&locator_id(self.id, next));
+            let answer = if is_outdated { Err(moving()) } else { self.ask(locator, action).await };
+            if !may_move || !answer.as_ref().is_err_and(is_absent) {
+                return answer;
+            }
+            *locator = match self.locator(next).await {
+                Ok(later) => later,
+                Err(LookupError::NotFound | LookupError::Unreachable) => return answer,
+                Err(_unknown) => return Err(moving()),
+            };
+        }
     }
 
     async fn ask(
         &self,
-        runner: &BackgroundRunner,
+        Locator { number, runner, created }: &Locator,
         action: BackgroundAction,
     ) -> Result<ResponseBody, Rejection> {
+        if number % 2 == 1 {
+            let is_expired = self.endpoint.edge.host.wall().since(*created) >= MAX_WAIT;
+            return Err(if is_expired { Rejection::new(RESTARTED, INTERRUPTED) } else { moving() });
+        }
         let operation = StoredOperation::Background((self.id.to_owned(), runner.clone(), action));
         Box::pin(locate::query_edge(self.endpoint, runner.edge.as_str(), operation)).await
     }
@@ -141,6 +182,16 @@ impl ResponseQuery<'_> {
     fn lookup(&self) -> Lookup<'_> {
         Lookup::new(&self.endpoint.edge.responses, self.caller)
     }
+}
+
+/// Whether a runner's `failure` means only that it does not have the response.
+fn is_absent(failure: &Rejection) -> bool {
+    [Code::NotFound, Code::MeshUnreachable, RESTARTED, MOVING].contains(&failure.code())
+}
+
+fn moving() -> Rejection {
+    Rejection::new(MOVING, "This response is being moved to another node. Retry shortly.")
+        .retry_after(DEFAULT_RETRY_AFTER)
 }
 
 /// Answers from a response object alone. A stream that is resumed gets only the final event, which has all output.

@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 use wire::catalog::Operation;
 use wire::stored::ObjectOwner;
 
+use super::content::Checksums;
 use super::locate::new_id;
 use super::store::{MIN_ACCOUNTED_BYTES, RETENTION_S, StoredEntry, StoredObject};
 use super::{StoredObjects, files, leases, runner};
@@ -105,6 +106,8 @@ pub(super) struct ResultFile {
     pub(super) id: String,
     pub(super) lines: u64,
     pub(super) bytes: u64,
+    #[serde(default)]
+    pub(super) checksums: Checksums,
     /// In a bucket, the last of those bytes, which are in no part yet.
     #[serde(skip)]
     pub(super) tail: Bytes,
@@ -205,7 +208,7 @@ pub(super) async fn submit(
     let _changing = store.lock_changes().await;
     store.find(&owner, files::PREFIX, &order.input_file_id)?;
     store.check_unmoved(&order.input_file_id)?;
-    let siblings = if store.bucket.is_some() { objects.edge.responses.peers.siblings("").len() } else { 0 };
+    let siblings = if store.bucket().is_some() { objects.edge.responses.peers.siblings("").len() } else { 0 };
     let running = store.running();
     if running.len() >= MAX_RUNNING.0 * (1 + siblings)
         || running.iter().filter(|entry| entry.owner.tenant == owner.tenant).count() >= MAX_RUNNING.1

@@ -1,5 +1,6 @@
 //! The bytes of files. On disk each is one file. In the bucket it is a series of parts of equal size, so that no request
-//! buffers much and a batch's results can grow.
+//! buffers much and a batch's results can grow. In both places it is read in whole parts, which are compared with
+//! the checksums in its entry.
 
 use std::io;
 use std::ops::Range;
@@ -11,11 +12,13 @@ use bytes::Bytes;
 use egress::ChunkStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use runtime::{DiskFile, Host, Lock, OpenMode};
+use serde::{Deserialize, Serialize};
 
 use super::batch::ResultFile;
 use super::files::RESULT_PURPOSE;
-use super::store::{ObjectStore, StoredEntry, StoredObject, ignore_not_found};
+use super::store::{ObjectStore, StoredEntry, StoredObject};
 use crate::pipeline::store::bucket::{Bucket, tenants};
+use crate::pipeline::store::storage::ignore_not_found;
 use crate::pipeline::upload::temp_file::{CHUNK_BYTES, StoredBytes};
 use crate::rejection::BUCKET_UNAVAILABLE;
 
@@ -35,13 +38,53 @@ pub(super) struct Content {
     pub(super) id: String,
     pub(super) bytes: u64,
     part_bytes: usize,
+    checksums: Checksums,
 }
 
-/// Random access to a file, for a batch.
-pub(super) enum ContentReader {
-    Local(StoredBytes),
-    /// Holds the last bytes that were fetched, and their offset.
-    Bucket(Host, Arc<Bucket>, Box<Content>, Lock<(u64, Bytes)>),
+/// The CRC-32C of each part of a file. It is empty if an earlier release has written some of the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Checksums(Vec<u32>);
+
+/// Verified access to a file.
+pub(super) struct ContentReader {
+    host: Host,
+    content: Content,
+    source: ContentSource,
+    /// The last bytes that were read for a batch, and their offset.
+    cache: Lock<(u64, Bytes)>,
+}
+
+/// The place of a file's bytes.
+enum ContentSource {
+    Disk(StoredBytes),
+    Bucket(Arc<Bucket>),
+}
+
+impl Checksums {
+    pub(super) async fn of_upload(source: &StoredBytes, range: Range<u64>) -> io::Result<Self> {
+        source
+            .read(range, UPLOAD_PART_BYTES)
+            .map_ok(|part| crc32c::crc32c(&part))
+            .try_collect()
+            .await
+            .map(Self)
+    }
+
+    /// Covers `data`, which is appended to a result file of `size` bytes.
+    pub(super) fn append(&mut self, size: u64, data: &[u8]) {
+        if size == 0 {
+            self.0.clear();
+        } else if self.0.is_empty() {
+            return;
+        }
+        let room =
+            usize::try_from(size.next_multiple_of(RESULT_PART_BYTES as u64) - size).unwrap_or_default();
+        let (start, rest) = data.split_at(room.min(data.len()));
+        if let Some(last) = self.0.last_mut() {
+            *last = crc32c::crc32c_append(*last, start);
+        }
+        self.0.extend(rest.chunks(RESULT_PART_BYTES).map(crc32c::crc32c));
+    }
 }
 
 impl Content {
@@ -54,11 +97,23 @@ impl Content {
     pub(super) fn of_file(entry: &StoredEntry) -> Option<Self> {
         let StoredObject::File(file) = &entry.object else { return None };
         let part_bytes = if file.purpose == RESULT_PURPOSE { RESULT_PART_BYTES } else { UPLOAD_PART_BYTES };
-        Some(Self { tenant: entry.owner.tenant.clone(), id: entry.id.clone(), bytes: file.bytes, part_bytes })
+        Some(Self {
+            tenant: entry.owner.tenant.clone(),
+            id: entry.id.clone(),
+            bytes: file.bytes,
+            part_bytes,
+            checksums: file.checksums.clone(),
+        })
     }
 
     pub(super) fn of_results(tenant: &TenantId, file: &ResultFile) -> Self {
-        Self { tenant: tenant.clone(), id: file.id.clone(), bytes: file.bytes, part_bytes: RESULT_PART_BYTES }
+        Self {
+            tenant: tenant.clone(),
+            id: file.id.clone(),
+            bytes: file.bytes,
+            part_bytes: RESULT_PART_BYTES,
+            checksums: file.checksums.clone(),
+        }
     }
 
     /// Writes `data` at the offset of a part.
@@ -69,19 +124,15 @@ impl Content {
         bucket.put_all(&parts).await
     }
 
-    /// Reads the parts that overlap `range`, which starts at the offset of one.
-    async fn get(&self, bucket: &Bucket, range: Range<u64>) -> io::Result<Bytes> {
-        let end = range.end.next_multiple_of(self.part_bytes as u64).min(self.bytes);
-        let keys: Vec<_> = (range.start..end).step_by(self.part_bytes).map(|at| self.key(at)).collect();
-        let mut data = Vec::new();
-        for part in bucket.get_all(&keys).await? {
-            data.extend_from_slice(&part.ok_or(io::ErrorKind::NotFound)?.body);
+    /// Checks `data`, which starts at the offset of a part.
+    fn verify(&self, at: u64, data: &[u8]) -> io::Result<()> {
+        let first = usize::try_from(at / self.part_bytes as u64).unwrap_or(usize::MAX);
+        let mut parts = data.chunks(self.part_bytes).zip(self.checksums.0.iter().skip(first));
+        if parts.all(|(part, checksum)| crc32c::crc32c(part) == *checksum) {
+            return Ok(());
         }
-        if range.start + data.len() as u64 == end {
-            Ok(data.into())
-        } else {
-            Err(io::ErrorKind::UnexpectedEof.into())
-        }
+        tracing::error!(file = self.id, at, "a stored file does not match its checksum");
+        Err(io::ErrorKind::InvalidData.into())
     }
 
     fn key(&self, at: u64) -> String {
@@ -98,7 +149,7 @@ impl ObjectStore {
         range: Range<u64>,
     ) -> io::Result<()> {
         let mut at = 0;
-        if let Some(bucket) = &self.bucket {
+        if let Some(bucket) = self.bucket() {
             let mut windows = source.read(range, WINDOW_BYTES);
             while let Some(window) = windows.try_next().await? {
                 content.put(bucket, at, &window).await?;
@@ -116,27 +167,29 @@ impl ObjectStore {
     }
 
     pub(super) async fn read(&self, content: Content) -> io::Result<ChunkStream> {
-        let Some(bucket) = self.bucket.clone() else {
-            return Ok(self.open_file(&content).await?.read(0..content.bytes, CHUNK_BYTES));
-        };
-        // A failure before the response starts can still be reported.
-        let first = content.get(&bucket, 0..WINDOW_BYTES as u64).await?;
         let offsets = (WINDOW_BYTES as u64..content.bytes).step_by(WINDOW_BYTES);
+        let reader = Arc::new(self.reader(content).await?);
+        // A failure before the response starts can still be reported.
+        let first = reader.get(0..WINDOW_BYTES as u64).await?;
         let rest = stream::iter(offsets).then(move |at| {
-            let bucket = Arc::clone(&bucket);
-            let content = content.clone();
-            async move { content.get(&bucket, at..at + WINDOW_BYTES as u64).await }
+            let reader = Arc::clone(&reader);
+            async move { reader.get(at..at + WINDOW_BYTES as u64).await }
         });
-        Ok(stream::iter([Ok(first)]).chain(rest).boxed())
+        // Small pieces show that a slow reader is still reading.
+        let split = |window: Bytes| {
+            let pieces: Vec<io::Result<_>> =
+                window.chunks(CHUNK_BYTES).map(|piece| Ok(window.slice_ref(piece))).collect();
+            stream::iter(pieces)
+        };
+        Ok(stream::iter([Ok(first)]).chain(rest).map_ok(split).try_flatten().boxed())
     }
 
     pub(super) async fn reader(&self, content: Content) -> io::Result<ContentReader> {
-        Ok(match self.bucket.clone() {
-            Some(bucket) => {
-                ContentReader::Bucket(self.host.clone(), bucket, Box::new(content), Lock::default())
-            }
-            None => ContentReader::Local(self.open_file(&content).await?),
-        })
+        let source = match self.bucket() {
+            Some(bucket) => ContentSource::Bucket(Arc::clone(bucket)),
+            None => ContentSource::Disk(self.open_file(&content).await?),
+        };
+        Ok(ContentReader { host: self.host.clone(), content, source, cache: Lock::default() })
     }
 
     /// Opens a file on disk. A batch that has not started has no result files yet.
@@ -160,21 +213,42 @@ impl ObjectStore {
 impl ContentReader {
     /// Up to `limit` bytes from the start of a range. Waits while the bucket is down.
     pub(super) async fn read_prefix(&self, range: Range<u64>, limit: usize) -> io::Result<Bytes> {
-        let (host, bucket, content, cache) = match self {
-            Self::Local(data) => return data.read_prefix(range, limit).await,
-            Self::Bucket(..) if range.is_empty() => return Ok(Bytes::new()),
-            Self::Bucket(host, bucket, content, cache) => (host, bucket, content, cache),
-        };
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let Self { host, content, cache, .. } = self;
         let start = range.start;
         let end = range.end.min(range.start + limit as u64);
         let (mut at, mut data) = cache.lock().clone();
         if start < at || end > at + data.len() as u64 {
             at = start - start % content.part_bytes as u64;
-            data = Box::pin(until_available(host, move || content.get(bucket, at..end))).await?;
+            data = Box::pin(until_available(host, move || self.get(at..end))).await?;
             *cache.lock() = (at, data.clone());
         }
         let [from, to] = [start, end].map(|offset| usize::try_from(offset - at).unwrap_or(usize::MAX));
         Ok(data.slice_ref(data.get(from..to).ok_or(io::ErrorKind::UnexpectedEof)?))
+    }
+
+    /// Reads the parts that overlap `range`, which starts at the offset of one.
+    async fn get(&self, range: Range<u64>) -> io::Result<Bytes> {
+        let content = &self.content;
+        let end = range.end.next_multiple_of(content.part_bytes as u64).min(content.bytes);
+        let data = match &self.source {
+            ContentSource::Disk(file) => file.read_prefix(range.start..end, usize::MAX).await?,
+            ContentSource::Bucket(bucket) => {
+                let keys: Vec<_> =
+                    (range.start..end).step_by(content.part_bytes).map(|at| content.key(at)).collect();
+                let mut data = Vec::new();
+                for part in bucket.get_all(&keys).await? {
+                    data.extend_from_slice(&part.ok_or(io::ErrorKind::NotFound)?.body);
+                }
+                data.into()
+            }
+        };
+        if range.start + data.len() as u64 != end {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        content.verify(range.start, &data).map(|()| data)
     }
 }
 
@@ -189,5 +263,30 @@ pub(super) async fn until_available<T, F: Future<Output = io::Result<T>>>(
             result => return result,
         }
         host.sleep(RETRY_DELAY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checksums_of_appended_lines_are_those_of_the_parts() {
+        let file: Vec<u8> = (0..=250).cycle().take(3 * RESULT_PART_BYTES + 5).collect();
+        let expected = Checksums(file.chunks(RESULT_PART_BYTES).map(crc32c::crc32c).collect());
+        for line_bytes in [1_000, RESULT_PART_BYTES, 2 * RESULT_PART_BYTES + 1] {
+            let mut checksums = Checksums::default();
+            for (size, line) in (0..).step_by(line_bytes).zip(file.chunks(line_bytes)) {
+                checksums.append(size, line);
+            }
+            assert_eq!(checksums, expected);
+        }
+    }
+
+    #[test]
+    fn results_that_an_earlier_release_began_get_no_checksums() {
+        let mut checksums = Checksums::default();
+        checksums.append(RESULT_PART_BYTES as u64, b"line");
+        assert_eq!(checksums, Checksums::default());
     }
 }

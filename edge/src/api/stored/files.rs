@@ -9,13 +9,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use wire::stored::ObjectOwner;
 
-use super::content::Content;
+use super::content::{Checksums, Content};
 use super::store::{ObjectStore, RETENTION_S, StoredEntry, StoredObject, not_found};
 use super::{StoredObjects, locate};
 use crate::identity::Caller;
 use crate::ingress::{BodyEnd, ResponseBody};
 use crate::pipeline::upload::MultipartForm;
-use crate::pipeline::upload::temp_file::CHUNK_BYTES;
 use crate::rejection::Rejection;
 
 pub(super) const PREFIX: &str = "file-";
@@ -28,6 +27,8 @@ pub(super) struct StoredFile {
     pub(super) filename: String,
     pub(super) purpose: String,
     pub(super) bytes: u64,
+    #[serde(default)]
+    pub(super) checksums: Checksums,
 }
 
 impl StoredFile {
@@ -58,7 +59,8 @@ pub(crate) async fn upload(
     )?;
     let part = form.file("file")?;
     let filename = part.head.filename.iter().flat_map(|name| name.chars()).take(255).collect();
-    let file = StoredFile { filename, purpose: purpose.to_owned(), bytes: part.size() };
+    let checksums = Checksums::of_upload(&form.stored, part.range.clone()).await?;
+    let file = StoredFile { filename, purpose: purpose.to_owned(), bytes: part.size(), checksums };
     let source = form.stored.clone();
     let range = part.range.clone();
     let owner = caller.owner();
@@ -94,10 +96,7 @@ pub(super) async fn content(
     Ok(ResponseBody::streaming(&objects.edge.node.stall_monitor, |sender| async move {
         while let Some(chunk) = chunks.next().await {
             let Ok(chunk) = chunk else { return BodyEnd::Aborted };
-            // Small pieces show that a slow client is still reading.
-            for piece in chunk.chunks(CHUNK_BYTES) {
-                sender.send(chunk.slice_ref(piece)).await;
-            }
+            sender.send(chunk).await;
         }
         BodyEnd::Complete
     }))

@@ -17,8 +17,9 @@ use super::batch::BatchJob;
 use super::content::until_available;
 use super::store::{ObjectStore, StoredEntry, StoredObject};
 use super::{StoredObjects, runner};
+use crate::pipeline::store::bucket::Bucket;
 use crate::pipeline::store::bucket::tenants::{DATA, LEASES, key, split_key};
-use crate::pipeline::store::bucket::{Bucket, ListedObject, Precondition};
+use crate::pipeline::store::storage::{ListedObject, Precondition};
 
 /// The interval of renewals, and of looking for leases to take.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -146,7 +147,7 @@ async fn take(objects: &Arc<StoredObjects>, bucket: &Bucket, lease: &ListedObjec
 }
 
 async fn write(store: &ObjectStore, key: &str, body: Bytes, only_if: Precondition<'_>) -> io::Result<()> {
-    let Some(bucket) = &store.bucket else { return Ok(()) };
+    let Some(bucket) = store.bucket() else { return Ok(()) };
     bucket.put(key, &body, only_if).await.map(drop)
 }
 

@@ -23,7 +23,7 @@ pub(super) struct ResultWriter {
 impl ResultWriter {
     /// Discards anything that was written after the last commit.
     pub(super) async fn open(store: &ObjectStore, results: &ResultFile) -> io::Result<Self> {
-        if store.bucket.is_some() {
+        if store.bucket().is_some() {
             return Ok(Self { file: None, is_dirty: false });
         }
         let disk = store.host.disk();
@@ -40,6 +40,7 @@ impl ResultWriter {
 
     pub(super) async fn append(&mut self, results: &mut ResultFile, line: Bytes) -> io::Result<()> {
         let at = results.bytes;
+        results.checksums.append(at, &line);
         (results.lines, results.bytes, self.is_dirty) = (results.lines + 1, at + line.len() as u64, true);
         if let Some(file) = &self.file {
             return file.write_at(at, line).await;
@@ -60,7 +61,7 @@ impl ResultWriter {
 
 /// Whether the disk has lost committed bytes of a file, which no retry repairs.
 pub(super) async fn is_lost(store: &ObjectStore, results: &ResultFile) -> io::Result<bool> {
-    let Some(last) = results.bytes.checked_sub(1).filter(|_last| store.bucket.is_none()) else {
+    let Some(last) = results.bytes.checked_sub(1).filter(|_last| store.bucket().is_none()) else {
         return Ok(false);
     };
     match store.host.disk().open(&store.data_path(&results.id), OpenMode::Write).await {
@@ -78,7 +79,7 @@ pub(super) async fn flush(
 ) -> io::Result<()> {
     let length = results.tail.len();
     let due = if is_final { length } else { length - length % RESULT_PART_BYTES };
-    let Some(bucket) = store.bucket.as_ref().filter(|_bucket| due > 0) else { return Ok(()) };
+    let Some(bucket) = store.bucket().filter(|_bucket| due > 0) else { return Ok(()) };
     let content = Content::of_results(tenant, results);
     let at = results.bytes.saturating_sub(length as u64);
     let data = results.tail.split_to(due);

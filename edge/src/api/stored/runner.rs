@@ -18,7 +18,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use serde_json::json;
 
 use super::batch::{BatchJob, BatchProgress, BatchStatus, ResultFile};
-use super::content::{Content, ContentReader, until_available};
+use super::content::{Content, until_available};
 use super::jsonl::{self, BatchInput, BatchLine};
 use super::results::{self, ResultWriter};
 use super::store::{BatchChange, ObjectStore, StoredEntry, StoredObject};
@@ -26,7 +26,6 @@ use super::{StoredObjects, files, leases, submitter};
 use crate::api::EndpointRequest;
 use crate::ingress::ConnectionInfo;
 use crate::pipeline::services::Edge;
-use crate::pipeline::upload::temp_file::StoredBytes;
 use crate::rejection::Rejection;
 
 /// Concurrent calls per batch. The limit halves after each rejection and grows by one after each response.
@@ -127,10 +126,15 @@ async fn update(store: &ObjectStore, id: &str, token: u64, change: BatchChange<'
     Box::pin(until_available(&store.host, || store.update(id, Some(token), change))).await.map(drop)
 }
 
-/// `None` if a read found the input's bytes gone, which no retry repairs.
+/// `None` if a read found the input's bytes gone or damaged, which no retry repairs.
 fn unless_missing<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData
+            ) =>
+        {
             Ok(None)
         }
         other => other.map(Some),
@@ -138,7 +142,8 @@ fn unless_missing<T>(read: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 fn fail_without_input(batch: &mut BatchJob) {
-    batch.errors = vec![json!({"code": "invalid_request", "message": "The input file was deleted."})];
+    batch.errors =
+        vec![json!({"code": "invalid_request", "message": "The input file was deleted or is damaged."})];
     batch.progress.ending = Some(BatchStatus::Failed);
 }
 
@@ -166,8 +171,9 @@ async fn fail_without_results(store: &ObjectStore, id: &str, token: u64) -> io::
 
 /// Opens a batch's input, and validates it once.
 async fn open_input(store: &ObjectStore, id: &str, token: u64) -> io::Result<BatchInput> {
-    let empty = BatchInput { data: ContentReader::Local(StoredBytes::Memory(Bytes::new())), size: 0 };
     let entry = store.get(id).ok_or(io::ErrorKind::NotFound)?;
+    let nothing = Content::of_results(&entry.owner.tenant, &ResultFile::default());
+    let empty = BatchInput { data: store.reader(nothing).await?, size: 0 };
     let Some(batch) = entry.running() else { return Ok(empty) };
     store.refresh(&entry.owner.tenant, &batch.order.input_file_id).await?;
     let Some(content) = store.get(&batch.order.input_file_id).as_ref().and_then(Content::of_file) else {
@@ -465,6 +471,7 @@ impl BatchRunner<'_> {
             filename: format!("{}_{kind}.jsonl", self.entry.id),
             purpose: files::RESULT_PURPOSE.to_owned(),
             bytes: written.bytes,
+            checksums: written.checksums,
         });
         store.put(store.entry(written.id, owner.clone(), self.batch.order.retention_s, file)).await.map(drop)
     }

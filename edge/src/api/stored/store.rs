@@ -3,6 +3,7 @@
 //! On disk, `ID.json` holds the metadata and is replaced atomically. `ID.data` holds a file's bytes and is synced before
 //! the metadata is written. Of a bucket, the entries are a cache that [`mirror`] refreshes.
 
+mod encoding;
 mod mirror;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Mono, TenantId};
-use runtime::{Host, Lock, write_atomic};
+use runtime::{Host, Lock};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
@@ -22,7 +23,9 @@ use super::batch::{self, BatchJob};
 use super::files::{self, StoredFile};
 use super::{StoredObjects, runner};
 use crate::config::FilesConfig;
+use crate::pipeline::store::bucket::tenants::{self, DATA, OBJECTS};
 use crate::pipeline::store::bucket::{Bucket, unavailable};
+use crate::pipeline::store::storage::{Precondition, Storage};
 use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
 
 /// Retention in seconds: 30 days, as for OpenAI's batch files.
@@ -42,7 +45,7 @@ pub(super) type BatchChange<'a> = &'a (dyn Fn(&mut BatchJob) + Sync);
 pub(super) struct ObjectStore {
     pub(super) host: Host,
     pub(super) dir: PathBuf,
-    pub(super) bucket: Option<Arc<Bucket>>,
+    storage: Storage,
     /// The objects that are being moved, or just were, each with the time until which clients are told so.
     pub(super) moving: Lock<BTreeMap<String, Mono>>,
     /// Batches that the bucket may have, although their clients got an error.
@@ -68,9 +71,9 @@ pub(super) struct StoredEntry {
     /// The number of changes.
     #[serde(default)]
     version: u64,
-    /// The bucket's name for this version.
+    /// The storage's name for this version; `None` if it does not have the entry yet.
     #[serde(skip)]
-    etag: Option<String>,
+    pub(super) etag: Option<String>,
 }
 
 /// The metadata of a stored file or batch.
@@ -113,8 +116,8 @@ impl ObjectStore {
     pub(super) fn new(host: &Host, dir: PathBuf, bucket: Option<Arc<Bucket>>) -> Self {
         Self {
             host: host.clone(),
+            storage: bucket.map_or_else(|| Storage::Disk(host.clone(), dir.clone()), Storage::Bucket),
             dir,
-            bucket,
             moving: Lock::default(),
             discarded: Lock::default(),
             entries: Lock::default(),
@@ -135,6 +138,10 @@ impl ObjectStore {
         };
         store.opened.get_or_try_init(opening).await?;
         Ok(store)
+    }
+
+    pub(super) const fn bucket(&self) -> Option<&Arc<Bucket>> {
+        self.storage.bucket()
     }
 
     pub(super) fn now(&self) -> u64 {
@@ -185,6 +192,11 @@ impl ObjectStore {
 
     /// The rejection for an operation that failed, perhaps because its object was moved meanwhile.
     pub(super) fn explain(&self, id: &str, error: io::Error) -> Rejection {
+        if error.kind() == io::ErrorKind::InvalidData {
+            let message =
+                "The stored copy of this file is damaged. Upload it again, or contact your operator.";
+            return Rejection::new(Code::StorageFull, message).without_retry(None);
+        }
         self.check_unmoved(id).err().unwrap_or_else(|| error.into())
     }
 
@@ -255,26 +267,55 @@ impl ObjectStore {
         let added = adding.await;
         if added.is_err() {
             self.entries.lock().remove(id);
-            if self.remove(tenant, id).await.is_err() && self.bucket.is_some() && entry.running().is_some() {
+            if self.remove(tenant, id).await.is_err() && self.bucket().is_some() && entry.running().is_some()
+            {
                 self.discard_later(tenant, id);
             }
         }
         added.map(|_is_first_try| entry.to_json())
     }
 
-    /// Returns false if the bucket has another version than the one from which `entry` was made, and caches that.
+    /// Returns false if the storage has another version than the one from which `entry` was made, and caches that.
     pub(super) async fn put(&self, entry: StoredEntry) -> io::Result<bool> {
-        if let Some(bucket) = &self.bucket {
-            return Box::pin(self.put_in(bucket, entry)).await;
+        let tenant = &entry.owner.tenant;
+        let key = self.key(tenant, &entry.id);
+        let body = encoding::encode(&entry, self.bucket().is_some())?;
+        let only_if = entry.etag.as_deref().map_or(Precondition::Absent, Precondition::Version);
+        let etag = Box::pin(self.storage.put(tenant, &key, &body, only_if)).await?;
+        if etag.is_none() {
+            return Box::pin(self.reload(tenant, &entry.id)).await.map(|()| false);
         }
-        write_atomic(
-            &**self.host.disk(),
-            &self.dir.join(format!("{}.json", entry.id)),
-            serde_json::to_vec(&entry)?.into(),
-        )
-        .await?;
-        self.entries.lock().insert(entry.id.clone(), (entry, true));
+        self.cache(StoredEntry { etag, ..entry });
         Ok(true)
+    }
+
+    async fn reload(&self, tenant: &TenantId, id: &str) -> io::Result<()> {
+        let key = self.key(tenant, id);
+        match self.storage.get(&key).await?.map(encoding::decode) {
+            Some(Some(entry)) if entry.id == id && entry.owner.tenant == *tenant => self.cache(entry),
+            Some(_damaged) => tracing::warn!(%key, "a stored object is damaged; delete it"),
+            // Another tenant may have asked for this id.
+            None if self.get(id).is_some_and(|entry| entry.owner.tenant == *tenant) => {
+                self.entries.lock().remove(id);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// A slow read must not replace a later version.
+    fn cache(&self, entry: StoredEntry) {
+        let mut entries = self.entries.lock();
+        if entries.get(&entry.id).is_none_or(|(known, _durable)| known.version <= entry.version) {
+            entries.insert(entry.id.clone(), (entry, true));
+        }
+    }
+
+    fn key(&self, tenant: &TenantId, id: &str) -> String {
+        match self.storage {
+            Storage::Disk(..) => format!("{id}.json"),
+            Storage::Bucket(_) => tenants::key(OBJECTS, tenant, id),
+        }
     }
 
     /// The lock to hold across a read-modify-write of entries.
@@ -289,7 +330,7 @@ impl ObjectStore {
         runner: Option<u64>,
         change: BatchChange<'_>,
     ) -> io::Result<StoredEntry> {
-        let _changing = if self.bucket.is_none() { Some(self.lock_changes().await) } else { None };
+        let _changing = if self.bucket().is_none() { Some(self.lock_changes().await) } else { None };
         for tries in 0..CONFLICT_RETRIES.0 {
             let mut entry = self
                 .get(id)
@@ -313,11 +354,12 @@ impl ObjectStore {
     }
 
     pub(super) async fn remove(&self, tenant: &TenantId, id: &str) -> io::Result<()> {
-        if let Some(bucket) = &self.bucket {
-            return Box::pin(self.remove_from(bucket, tenant, id)).await;
-        }
-        self.unlink(id).await?;
-        self.host.disk().sync_dir(&self.dir).await
+        self.storage.delete(&[self.key(tenant, id)]).await?;
+        self.entries.lock().remove(id);
+        let Some(bucket) = self.bucket() else { return self.storage.delete(&[format!("{id}.data")]).await };
+        // Parts that remain are orphans.
+        drop(Box::pin(bucket.delete_prefix(&tenants::key(DATA, tenant, &format!("{id}@")))).await);
+        Ok(())
     }
 
     /// Removes all objects of the tenants that are deleted, which also ends their batches.
@@ -329,23 +371,9 @@ impl ObjectStore {
             self.erasing.lock().extend([&entry.id].into_iter().chain(results.map(|file| &file.id)).cloned());
         }
         drop(changing);
-        let ids = self.erasing.lock().clone();
-        if ids.is_empty() {
-            return Ok(());
-        }
-        let mut result = Ok(());
-        for id in &ids {
-            result = result.and(self.unlink(id).await);
-        }
-        result.and(self.host.disk().sync_dir(&self.dir).await).map(|()| self.erasing.lock().clear())
-    }
-
-    async fn unlink(&self, id: &str) -> io::Result<()> {
-        for path in [self.dir.join(format!("{id}.json")), self.data_path(id)] {
-            ignore_not_found(self.host.disk().remove(&path).await)?;
-            self.entries.lock().remove(id);
-        }
-        Ok(())
+        let keys: Vec<_> =
+            self.erasing.lock().iter().flat_map(|id| [format!("{id}.json"), format!("{id}.data")]).collect();
+        self.storage.delete(&keys).await.map(|()| self.erasing.lock().clear())
     }
 
     pub(super) fn data_path(&self, id: &str) -> PathBuf {
@@ -367,7 +395,7 @@ impl ObjectStore {
 
     pub(super) async fn sweep(&self) -> io::Result<()> {
         self.moving.lock().retain(|_id, until| self.host.now() < *until);
-        let now = self.bucket.as_ref().map_or_else(|| self.host.retention_wall(), |bucket| bucket.now());
+        let now = self.storage.now();
         for entry in self.filter(|entry| entry.retained_until <= now.as_millis() / 1_000) {
             let _changing = self.lock_changes().await;
             if !self.is_in_use(&entry.id) {
@@ -388,9 +416,8 @@ impl ObjectStore {
 
     /// Loads the entries and removes partial files left by a crash. Unrelated files are left alone.
     async fn load(&self) -> io::Result<()> {
-        let disk = self.host.disk();
-        disk.restrict(&self.dir).await;
-        let mut names = ignore_not_found(disk.list(&self.dir).await)?;
+        self.host.disk().restrict(&self.dir).await;
+        let mut names = self.storage.list("").await?;
         names.retain(|name| {
             [files::PREFIX, batch::PREFIX, "upload-"].iter().any(|prefix| {
                 name.strip_prefix(prefix)
@@ -398,28 +425,20 @@ impl ObjectStore {
                     .is_some_and(|number| u128::from_str_radix(number, 16).is_ok())
             })
         });
-        let (entries, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.ends_with(".json"));
+        let (entries, mut others): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| name.ends_with(".json"));
         for name in entries {
-            let read = serde_json::from_slice(&disk.read(&self.dir.join(&name)).await?);
-            let entry: StoredEntry =
-                read.map_err(|_damaged| io::Error::other(format!("{name} is damaged; move it away")))?;
-            self.entries.lock().insert(entry.id.clone(), (entry, true));
+            let entry = self.storage.get(&name).await?.and_then(encoding::decode);
+            self.cache(entry.ok_or_else(|| io::Error::other(format!("{name} is damaged; move it away")))?);
         }
-        for name in others {
-            if !name.strip_suffix(".data").is_some_and(|id| self.get(id).is_some() || self.is_in_use(id)) {
-                ignore_not_found(disk.remove(&self.dir.join(name)).await)?;
-            }
-        }
-        Ok(())
+        others.retain(|name| {
+            !name.strip_suffix(".data").is_some_and(|id| self.get(id).is_some() || self.is_in_use(id))
+        });
+        self.storage.delete(&others).await
     }
 }
 
 pub(super) fn not_found(prefix: &str) -> Rejection {
     let kind = prefix.trim_end_matches(['-', '_']);
     Rejection::new(Code::NotFound, format!("Your application has no such {kind}; it may have expired."))
-}
-
-pub(super) fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    result
-        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
 }

@@ -85,6 +85,7 @@ impl<'a> Transfer<'a> {
                     file.tail = data.read_prefix(in_parts..file.bytes, RESULT_PART_BYTES).await?;
                 }
             }
+            entry.etag = None;
             shared.put(entry.clone()).await?;
             if entry.running().is_some() {
                 leases::ensure(shared, &entry).await?;

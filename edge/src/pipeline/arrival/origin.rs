@@ -2,8 +2,11 @@
 
 use std::sync::{Arc, OnceLock};
 
-use base::{BudgetId, RequestId};
+use base::{BudgetId, ModelName, RequestId};
+use bytes::Bytes;
 use edge_core::plan::TargetAttempt;
+use serde::{Deserialize, Serialize};
+use wire::call::ProviderResponse;
 use wire::catalog::Timeouts;
 use wire::explain::AccountBalance;
 
@@ -26,6 +29,21 @@ pub(crate) enum CallOrigin {
     Shadow(RequestId),
     /// `portolan routes test`. The call must change no counter, assignment or metric.
     DryRun(Arc<DryRun>),
+    /// The request of a background response, repeated after its edge has stopped. No model may get it again.
+    Resumption(Box<Resumption>),
+}
+
+/// The state of a background response when it was suspended. It belongs to a stored format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Resumption {
+    pub(crate) model: ModelName,
+    pub(crate) at_provider: ProviderResponse,
+    /// The response object as its client knows it.
+    pub(crate) response: Bytes,
+    /// The number of the locator that names its next runner.
+    pub(crate) locator: u32,
+    /// The client's request, as [`describe`](super::submitter::describe) keeps it.
+    pub(crate) fields: Vec<(String, Vec<u8>)>,
 }
 
 /// The inputs and results of a call that is only explained.
@@ -46,7 +64,7 @@ impl CallOrigin {
         match self {
             Self::Verification(tap) => Some(&tap.caller),
             Self::Guardrail(caller) => Some(caller),
-            Self::Client | Self::Endpoint | Self::Shadow(_) | Self::DryRun(_) => None,
+            Self::Client | Self::Endpoint | Self::Shadow(_) | Self::DryRun(_) | Self::Resumption(_) => None,
         }
     }
 

@@ -43,6 +43,10 @@ impl EventLog {
         }
     }
 
+    pub(super) const fn has_begun(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     pub(super) const fn has_ended(&self) -> bool {
         self.last.is_some()
     }
@@ -92,7 +96,14 @@ impl EventLog {
     /// The event with this number or else the final one, and whether it is the final one.
     fn event(&self, number: u64) -> Option<(Bytes, bool)> {
         let kept = usize::try_from(number).ok().and_then(|index| self.events.get(index));
-        kept.map(|event| (event.clone(), false)).or_else(|| Some((self.last.clone()?, true)))
+        kept.map(|event| (event.clone(), false)).or_else(|| Some((self.final_event(number)?, true)))
+    }
+
+    /// A client may have seen higher numbers before the response was resumed, and SDKs skip events up to those.
+    fn final_event(&self, min_number: u64) -> Option<Bytes> {
+        let last = self.last.as_ref()?;
+        let is_behind = self.is_full && EventSummary::of(last)?.number < Some(min_number);
+        Some(if is_behind { background::final_event(min_number, &self.response) } else { last.clone() })
     }
 }
 

@@ -21,7 +21,8 @@ use wire::responses::{BackgroundRunner, StoreRecord};
 use wire::stored::ObjectOwner;
 
 use super::log::{self, EventLog};
-use super::{BackgroundResponses, INTERRUPTED, Job, locator_id};
+use super::suspension::Suspension;
+use super::{BackgroundResponses, INTERRUPTED, Job};
 use crate::identity::Caller;
 use crate::ingress::event_stream::disable_buffering;
 use crate::ingress::{BodyEnd, BodySender, ResponseBody};
@@ -29,6 +30,7 @@ use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::destination::clearance::Clearance;
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::CallRoute;
+use crate::pipeline::settle::CallHook;
 use crate::rejection::{HandlerResult, Rejection};
 
 /// The client waits this long for a model to refuse the request, and then gets an id of the gateway.
@@ -46,33 +48,49 @@ pub(crate) struct BackgroundRun {
     job: Arc<Job>,
     caller: Caller,
     mode: BackgroundMode,
-    model: String,
+    /// The response's locator, without its id.
+    locator: StoreRecord,
+    /// Above 0 if the response is resumed.
+    locator_number: u32,
     /// The response object that the client gets if the model has sent none by `deadline`.
     queued: Bytes,
     deadline: Mono,
 }
 
-/// Reads a call's events until it ends, is cancelled or is interrupted.
+/// Reads a call's events until it ends, or is cancelled, suspended or interrupted.
 struct Supervisor {
     service: Arc<BackgroundResponses>,
     cancelled: StopToken,
+    log: watch::Receiver<EventLog>,
+    suspension: Option<Arc<Suspension>>,
+    is_resumed: bool,
     rewriter: BackgroundStream,
     deadline: Mono,
 }
 
 impl BackgroundResponses {
-    /// `None` unless the request asks for a background response.
+    /// `None` unless the request asks for a background response. It can be suspended only with its `body`.
     pub(crate) fn prepare(
         self: &Arc<Self>,
-        CallRequest { arrival, caller, .. }: &CallRequest,
+        request @ CallRequest { arrival, caller, .. }: &CallRequest,
         call: &ParsedCall,
         route: &CallRoute,
+        body: Option<Bytes>,
     ) -> Option<Box<BackgroundRun>> {
         let mode = arrival.background?;
+        let resumption = arrival.resumption();
+        let mode = if resumption.is_some() { BackgroundMode::Polled } else { mode };
         let model = call.model().to_owned();
         let log = EventLog::new(mode, &self.running_memory.for_tenant(&caller.principal().tenant));
         let clearance = Clearance::of(caller, Some(&model));
-        let job = Arc::new(Job { clearance, cancel: StopHandle::new().0, log: watch::Sender::new(log) });
+        let locator = self.locator(caller, model.clone());
+        let suspension = body.and_then(|body| Suspension::prepare(self, request, mode, &locator, body));
+        let job = Arc::new(Job {
+            clearance,
+            suspension,
+            cancel: StopHandle::new().0,
+            log: watch::Sender::new(log),
+        });
         let id = format!("resp_gw{:032x}", arrival.request.0);
         let queued = with_metadata(&background::queued(&id, &model, arrival.at.as_millis() / 1_000), call);
         let has_provider = route.models().any(|model| arrival.background_at(model).is_some());
@@ -83,10 +101,33 @@ impl BackgroundResponses {
             job,
             caller: caller.clone(),
             mode,
-            model,
-            queued,
+            locator,
+            locator_number: resumption.map_or(0, |one| one.locator),
+            queued: resumption.map_or(queued, |one| one.response.clone()),
             deadline,
         }))
+    }
+
+    /// A permit that a drain waits for.
+    pub(super) fn enter(&self) -> Option<OwnedSemaphorePermit> {
+        self.pending.try_enter().filter(|_permit| !base::mutant!(BackgroundNotAwaited))
+    }
+
+    /// The record has no content, so it is kept even for a tenant whose responses are not stored.
+    fn locator(&self, caller: &Caller, model: String) -> StoreRecord {
+        let node = &self.store.node;
+        let process = *self.process.get_or_init(|| node.host.random_u64());
+        let runner = BackgroundRunner { edge: node.name.clone(), process, model };
+        StoreRecord {
+            tenant: caller.principal().tenant.clone(),
+            residency: caller.residency().clone(),
+            created: node.host.wall(),
+            ids: Vec::new(),
+            turn: None,
+            owner: Some(caller.owner()).into(),
+            confinements: Vec::new().into(),
+            runner: Some(Box::new(runner)).into(),
+        }
     }
 
     /// Reads a response into its log, and forgets it once nothing but the store is needed.
@@ -98,8 +139,15 @@ impl BackgroundResponses {
         mut body: ResponseBody,
         awaited: Option<OwnedSemaphorePermit>,
     ) {
+        let is_suspended = || job.suspension.as_ref().is_some_and(|one| one.is_suspended());
         while let Ok(Some(events)) = body.next_chunk().await {
-            job.log.send_modify(|log| log.push(&events));
+            if !is_suspended() {
+                job.log.send_modify(|log| log.push(&events));
+            }
+        }
+        if is_suspended() {
+            self.jobs.lock().remove(&key);
+            return;
         }
         let mut fits = false;
         let memory = self.ended_memory.for_tenant(&key.0.tenant.name);
@@ -115,6 +163,10 @@ impl BackgroundResponses {
 }
 
 impl BackgroundRun {
+    pub(crate) fn hook(&self) -> Option<Arc<dyn CallHook>> {
+        self.job.suspension.clone().map(|suspension| suspension as Arc<dyn CallHook>)
+    }
+
     /// Returns the call's stream, which starts by the deadline and always has a final event.
     ///
     /// # Errors
@@ -131,6 +183,9 @@ impl BackgroundRun {
         let supervisor = Supervisor {
             service: Arc::clone(&self.service),
             cancelled: self.job.cancel.subscribe(),
+            log: self.job.log.subscribe(),
+            suspension: self.job.suspension.clone(),
+            is_resumed: self.locator_number > 0,
             rewriter: BackgroundStream::new(self.queued.clone()),
             deadline: self.deadline,
         };
@@ -146,41 +201,27 @@ impl BackgroundRun {
             first_response(&events).ok_or_else(|| Rejection::truncated(Code::UpstreamInvalid))?;
         let service = &self.service;
         let store = &self.service.store;
-        let locator = self.locator(&id);
+        let is_resumed = self.locator_number > 0;
         // Until the task has the stream, a client that leaves cancels the call.
-        if store.insert(Arc::clone(&locator)) {
-            store.persist(locator).await;
+        if !is_resumed {
+            service.add_locator(&self.locator, &id, 0).await;
         }
         self.job.log.send_modify(|log| log.push(&events));
-        let key = (self.caller.owner(), id);
+        let key = (self.caller.owner(), id.clone());
         service.jobs.lock().insert(key.clone(), Arc::clone(&self.job));
-        let awaited = service.pending.try_enter().filter(|_permit| !base::mutant!(BackgroundNotAwaited));
+        let awaited = service.enter();
         let following = Arc::clone(service).follow(key, Arc::clone(&self.job), self.mode, body, awaited);
         drop(store.node.host.spawn("background", following));
-        store.metrics.count_background("started");
+        // Its client is polling already, so the job must exist before its locator.
+        if is_resumed {
+            service.add_locator(&self.locator, &id, self.locator_number).await;
+        }
+        store.metrics.count_background(if is_resumed { "resumed" } else { "started" });
         if self.mode == BackgroundMode::Streamed {
             return Ok(Response::from_parts(head, log::read(&store.node, self.job.log.subscribe(), 0)));
         }
         head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         Ok(Response::from_parts(head, ResponseBody::buffered(first)))
-    }
-
-    /// The record has no content, so it is kept even for a tenant whose responses are not stored.
-    fn locator(&self, id: &str) -> Arc<StoreRecord> {
-        let node = &self.service.store.node;
-        let caller = &self.caller;
-        let process = *self.service.process.get_or_init(|| node.host.random_u64());
-        let runner = BackgroundRunner { edge: node.name.clone(), process, model: self.model.clone() };
-        Arc::new(StoreRecord {
-            tenant: caller.principal().tenant.clone(),
-            residency: caller.residency().clone(),
-            created: node.host.wall(),
-            ids: vec![locator_id(id)],
-            turn: None,
-            owner: Some(caller.owner()).into(),
-            confinements: Vec::new().into(),
-            runner: Some(Box::new(runner)).into(),
-        })
     }
 }
 
@@ -188,16 +229,33 @@ impl Supervisor {
     async fn run(mut self, mut call: BoxStream<'static, Bytes>, sender: BodySender) -> BodyEnd {
         let store = Arc::clone(&self.service.store);
         let interrupted = self.service.interrupted.subscribe();
+        let mut provider_id = None::<String>;
+        if self.is_resumed {
+            sender.send(self.rewriter.begin()).await;
+        }
         let last = loop {
             let events = tokio::select! {
                 biased;
                 () = self.cancelled.requested() => break self.rewriter.end("cancelled", None),
+                Some(response) = until_suspension(self.suspension.as_deref(), &mut self.log), if provider_id.is_some() => {
+                    if let Some((suspension, id)) = self.suspension.take().zip(provider_id.take())
+                        && Box::pin(suspension.suspend(&self.service, id, response)).await.is_some()
+                    {
+                        return BodyEnd::Aborted;
+                    }
+                    continue;
+                }
                 () = interrupted.requested() => {
                     store.metrics.count_background("interrupted");
                     break self.rewriter.end("failed", Some(INTERRUPTED));
                 }
                 next = call.next() => match next {
-                    Some(events) => self.rewriter.push(&events),
+                    Some(events) => {
+                        if provider_id.is_none() && self.suspension.is_some() {
+                            provider_id = sse::split_events(&events).iter().find_map(|one| background::provider_id(one));
+                        }
+                        self.rewriter.push(&events)
+                    }
                     None => break self.rewriter.end("failed", Some(TRUNCATED)),
                 },
                 () = store.node.host.sleep_until(self.deadline), if !self.rewriter.has_begun() => self.rewriter.begin(),
@@ -214,6 +272,15 @@ impl Supervisor {
         sender.send(last).await;
         BodyEnd::Complete
     }
+}
+
+/// Waits until a response that its client knows should be suspended, and returns it.
+async fn until_suspension(
+    suspension: Option<&Suspension>,
+    log: &mut watch::Receiver<EventLog>,
+) -> Option<Bytes> {
+    suspension?.due.requested().await;
+    Some(log.wait_for(EventLog::has_begun).await.ok()?.response())
 }
 
 fn chunks(mut body: ResponseBody) -> BoxStream<'static, Bytes> {

@@ -45,7 +45,10 @@ impl Dispatcher {
         key.iter().for_each(|key| route.record_key(&self.router, &attempt.candidate, key));
         ExpectedAccount {
             key,
-            is_for_client: matches!(head.purpose.0, CallPurpose::Request | CallPurpose::Background(_)),
+            is_for_client: matches!(
+                head.purpose.0,
+                CallPurpose::Request | CallPurpose::Background(_) | CallPurpose::Resumption(_)
+            ),
         }
     }
 

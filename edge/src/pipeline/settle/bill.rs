@@ -28,6 +28,10 @@ impl CallBill {
         if operation == Operation::Mcp {
             return Self::of_mcp(open, tail);
         }
+        if open.is_suspended() && !base::mutant!(SuspendedResponseCharged) {
+            // As an estimate, this leaves the worst case to the provider's budgets: the later call may never be made.
+            return Self::of_usage(open, Usage::default(), true, false);
+        }
         let worked = match tail.outcome {
             Outcome::Cut if open.has_failed_in_background(tail) => false,
             Outcome::Complete | Outcome::Cut => true,

@@ -29,10 +29,12 @@ impl OpenCall {
         };
         let waits = waits && !base::mutant!(UsageNotAwaited);
         let services = Arc::clone(&self.services);
-        let Some(permit) = waits.then(|| services.pending.try_enter()).flatten() else {
+        let permit = waits.then(|| services.pending.try_enter()).flatten();
+        // A drain leaves no permits, so the hook of a suspended call has its own.
+        if permit.is_none() && !(waits && self.is_suspended()) {
             self.settle(known, now);
             return;
-        };
+        }
         self.current.in_flight = None;
         self.permit.release_slots();
         // If the task is dropped, the call is settled with what is known so far.
@@ -42,6 +44,10 @@ impl OpenCall {
             state.await_tail(progress, known, now).await;
             drop(permit);
         }));
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.hooks.iter().any(|hook| hook.is_suspended())
     }
 
     /// Whether a failure with `code` at `now` is the expiry of a timeout that the client set.
@@ -90,7 +96,10 @@ impl CallState {
         }
     }
 
-    async fn drain(&mut self, body: UpstreamBody) -> CallTail {
+    async fn drain(&mut self, mut body: UpstreamBody) -> CallTail {
+        if self.view().is_some_and(OpenCall::is_suspended) {
+            Box::pin(body.detach()).await;
+        }
         body.cancel(|events| self.0.iter_mut().for_each(|open| open.count_output(events))).await
     }
 }

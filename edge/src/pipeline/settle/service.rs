@@ -46,6 +46,14 @@ pub(crate) trait CallHook: fmt::Debug + Send + Sync {
     /// An attempt at `model` begins. The hook may add to the fields that are reported as lost.
     fn on_attempt(&self, _model: &ModelName, _losses: &mut LossReport) {}
 
+    /// The last attempt has begun to respond.
+    fn on_response_started(&self, _open: &OpenCall) {}
+
+    /// Whether a later call follows the response to its end, and pays for it.
+    fn is_suspended(&self) -> bool {
+        false
+    }
+
     /// The last receipt is about to be spooled.
     fn amend_receipt(&self, _receipt: &mut Receipt) {}
 

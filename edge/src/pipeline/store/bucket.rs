@@ -3,6 +3,7 @@
 //! A failed request triggers a probe. While the probe fails, every request fails at once. A [`layout`] that is too new
 //! for this release fails the probe.
 
+mod conditions;
 mod credentials;
 mod layout;
 pub(crate) mod records;
@@ -18,7 +19,7 @@ use base::{Name, WallMs};
 use bytes::Bytes;
 use egress::{Egress, FetchPool};
 use futures_util::future::try_join_all;
-use http::header::{CONTENT_LENGTH, DATE, ETAG, IF_MATCH, IF_NONE_MATCH};
+use http::header::{CONTENT_LENGTH, DATE, ETAG};
 use http::{Request, Response};
 use jiff::Timestamp;
 use runtime::{BoxFuture, Lock};
@@ -27,9 +28,11 @@ use rusty_s3::actions::ListObjectsV2;
 use tokio::sync::{Notify, Semaphore, watch};
 use wire::stored::BucketStatus;
 
+use super::storage::{ListedObject, Object, Precondition};
 use crate::config::BucketConfig;
 use crate::pipeline::context::NodeContext;
 use crate::rejection::BUCKET_UNAVAILABLE;
+use conditions::{Condition, ConditionForm};
 use credentials::CredentialSource;
 use layout::{Layout, Migration};
 
@@ -44,6 +47,9 @@ const MAX_PAGES: usize = 2_000;
 /// The time for a request with its retries. Each MiB that it sends adds a second.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAYS_MS: [u64; 3] = [20, 100, 400];
+/// Cloudflare R2 and Google Cloud Storage take one write of a key per second. A throttled request is repeated until its
+/// timeout, after this many milliseconds and up to as many again.
+const THROTTLE_DELAY_MS: u64 = 250;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A signature is valid for this many seconds before and after this node's time.
@@ -66,40 +72,20 @@ pub(crate) struct Bucket {
     layout: Lock<Option<Layout>>,
     /// Requests wait until the layout has been accepted, or the bucket is known to be down.
     is_checked: watch::Sender<bool>,
+    /// The form of conditions that the probe has found to work. Conditional writes wait for it.
+    form: watch::Sender<Option<ConditionForm>>,
     /// The `Date` of the latest response in Unix seconds.
     server_time: AtomicU64,
     registered: tenants::Registered,
-}
-
-/// An object's content and version.
-#[derive(Debug)]
-pub(crate) struct Object {
-    pub(crate) body: Bytes,
-    pub(crate) etag: String,
-}
-
-/// An object in a listing.
-#[derive(Debug)]
-pub(crate) struct ListedObject {
-    pub(crate) key: String,
-    pub(crate) etag: String,
-    pub(crate) size: u64,
-    pub(crate) modified: WallMs,
-}
-
-/// The condition of a conditional write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Precondition<'a> {
-    None,
-    Absent,
-    Version(&'a str),
 }
 
 /// A request about one key, or for a listing about one prefix.
 #[derive(Clone, Copy)]
 enum Action<'a> {
     Get,
-    Put(&'a Bytes, Precondition<'a>),
+    /// A read whose response has the object's generation.
+    GetGeneration,
+    Put(&'a Bytes, Option<&'a Condition>),
     Delete,
     /// Holds the continuation token.
     List(Option<&'a str>),
@@ -127,6 +113,7 @@ impl Bucket {
             migrations: layout::MIGRATIONS,
             layout: Lock::default(),
             is_checked: watch::Sender::new(false),
+            form: watch::Sender::new(None),
             server_time: AtomicU64::new(u64::MAX),
             registered: tenants::Registered::default(),
         }
@@ -156,7 +143,10 @@ impl Bucket {
         body: &Bytes,
         only_if: Precondition<'_>,
     ) -> io::Result<Option<String>> {
-        Ok(self.request(key, Action::Put(body, only_if)).await?.as_ref().map(etag))
+        if matches!(only_if, Precondition::None) {
+            return Ok(self.request(key, Action::Put(body, None)).await?.as_ref().map(etag));
+        }
+        self.in_turn(Box::pin(async move { self.put_if(key, body, only_if, self.form().await?).await })).await
     }
 
     pub(crate) async fn delete(&self, key: &str) -> io::Result<()> {
@@ -246,18 +236,8 @@ impl Bucket {
     async fn probe(&self) -> io::Result<()> {
         self.check_layout().await?;
         let key = format!("probes/{}", self.node.name);
-        let body = Bytes::from_static(b"probe");
-        let written = self.send(&key, Action::Put(&body, Precondition::None)).await?.unwrap_or_default();
-        let version = etag(&written);
-        for (only_if, holds) in [
-            (Precondition::Absent, false),
-            (Precondition::Version("\"00000000000000000000000000000000\""), false),
-            (Precondition::Version(&version), true),
-        ] {
-            if self.send(&key, Action::Put(&body, only_if)).await?.is_some() != holds {
-                return Err(unavailable("the store does not support If-Match and If-None-Match on writes"));
-            }
-        }
+        let form = self.probe_conditions(&key).await?;
+        self.form.send_replace(Some(form));
         let page = self.send(&key, Action::List(None)).await?.unwrap_or_default();
         parse_page(&self.root, page.body(), &mut Vec::new())?;
         self.send(&key, Action::Get).await?;
@@ -265,6 +245,11 @@ impl Bucket {
     }
 
     async fn request(&self, key: &str, action: Action<'_>) -> io::Result<Option<Response<Bytes>>> {
+        self.in_turn(self.send(key, action)).await
+    }
+
+    /// Runs an operation once it has a slot, unless the bucket is down.
+    async fn in_turn<T>(&self, operation: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
         self.check()?;
         let turn = async {
             drop(self.is_checked.subscribe().wait_for(|is_checked| *is_checked).await);
@@ -274,7 +259,7 @@ impl Bucket {
         let _slot = slot.map_err(|_elapsed| unavailable("the request waited too long for the bucket"))?;
         // The wait may have outlasted a probe.
         self.check()?;
-        self.send(key, action).await.inspect_err(|error| {
+        operation.await.inspect_err(|error| {
             tracing::debug!(%error, "a request to the bucket failed");
             self.failed.notify_one();
         })
@@ -288,24 +273,33 @@ impl Bucket {
     ) -> BoxFuture<'a, io::Result<Option<Response<Bytes>>>> {
         Box::pin(async move {
             let host = &self.node.host;
+            let mut why = "the request timed out";
             let retrying = async {
-                let mut result = Box::pin(self.send_once(key, action)).await;
-                for delay in RETRY_DELAYS_MS {
-                    if result.is_err() {
-                        host.sleep(Duration::from_millis(delay)).await;
-                        result = Box::pin(self.send_once(key, action)).await;
-                    }
+                let mut delays = RETRY_DELAYS_MS.into_iter();
+                loop {
+                    let delay = match Box::pin(self.send_once(key, action)).await {
+                        Ok(response) if is_throttled(&response) => {
+                            why = "the store keeps limiting the rate of requests";
+                            THROTTLE_DELAY_MS + host.random_u64() % THROTTLE_DELAY_MS
+                        }
+                        sent => {
+                            match (sent.and_then(|response| interpret(response, action)), delays.next()) {
+                                (Err(_), Some(delay)) => delay,
+                                (result, _) => return result,
+                            }
+                        }
+                    };
+                    host.sleep(Duration::from_millis(delay)).await;
                 }
-                result
             };
             let result = host.timeout(action.timeout(), retrying).await;
-            let result = result.unwrap_or_else(|_elapsed| Err(unavailable("the request timed out")));
+            let result = result.unwrap_or_else(|_elapsed| Err(unavailable(why)));
             self.node.metrics.store.count_bucket_request(result.is_ok());
             result
         })
     }
 
-    async fn send_once(&self, key: &str, action: Action<'_>) -> io::Result<Option<Response<Bytes>>> {
+    async fn send_once(&self, key: &str, action: Action<'_>) -> io::Result<Response<Bytes>> {
         let credentials =
             self.credentials.current(&self.node.host, &self.egress).await.map_err(unavailable)?;
         let request = self.sign(&format!("{}{key}", self.root), action, &credentials);
@@ -314,14 +308,7 @@ impl Bucket {
         let response =
             call.timeout(action.timeout()).max_bytes(MAX_OBJECT_BYTES).send().await.map_err(unavailable)?;
         self.server_time.store(date(&response).unwrap_or(u64::MAX), Ordering::Relaxed);
-        if response.status().is_success() {
-            return Ok(Some(response));
-        }
-        match (response.status().as_u16(), error_code(response.body()).unwrap_or_default(), action) {
-            (404, "NoSuchKey", Action::Get | Action::Delete | Action::Put(_, Precondition::Version(_)))
-            | (412, _, Action::Put(_, Precondition::Absent | Precondition::Version(_))) => Ok(None),
-            (status, code, _) => Err(unavailable(format!("the store answered {status} {code}"))),
-        }
+        Ok(response)
     }
 
     fn sign(
@@ -348,13 +335,17 @@ impl Bucket {
                 }
                 Request::get(list.sign_with_time(valid, &from).as_str())
             }
-            Action::Put(body, only_if) => {
-                let head = Request::put(s3.put_object(signer, key).sign_with_time(valid, &from).as_str());
-                let head = match only_if {
-                    Precondition::None => head,
-                    Precondition::Absent => head.header(IF_NONE_MATCH, "*"),
-                    Precondition::Version(etag) => head.header(IF_MATCH, etag),
-                };
+            Action::GetGeneration => {
+                return self.sign_for_google("GET", key, Bytes::new(), None, credentials);
+            }
+            Action::Put(body, Some(Condition::Generation(number))) => {
+                return self.sign_for_google("PUT", key, body.clone(), Some(*number), credentials);
+            }
+            Action::Put(body, condition) => {
+                let mut head = Request::put(s3.put_object(signer, key).sign_with_time(valid, &from).as_str());
+                if let Some(Condition::Header(name, value)) = condition {
+                    head = head.header(name, value);
+                }
                 return head.header(CONTENT_LENGTH, body.len()).body(body.clone()).ok();
             }
         };
@@ -364,6 +355,25 @@ impl Bucket {
 
 pub(crate) fn unavailable(why: impl std::fmt::Display) -> io::Error {
     io::Error::new(BUCKET_UNAVAILABLE, why.to_string())
+}
+
+fn is_throttled(response: &Response<Bytes>) -> bool {
+    response.status() == 429 || (response.status() == 503 && error_code(response.body()) == Some("SlowDown"))
+}
+
+fn interpret(response: Response<Bytes>, action: Action<'_>) -> io::Result<Option<Response<Bytes>>> {
+    if response.status().is_success() {
+        return Ok(Some(response));
+    }
+    match (response.status().as_u16(), error_code(response.body()).unwrap_or_default(), action) {
+        (
+            404,
+            "NoSuchKey",
+            Action::Get | Action::GetGeneration | Action::Delete | Action::Put(_, Some(_)),
+        )
+        | (412, _, Action::Put(_, Some(_))) => Ok(None),
+        (status, code, _) => Err(unavailable(format!("the store answered {status} {code}"))),
+    }
 }
 
 fn log_change(url: &str, error: Option<&str>) {

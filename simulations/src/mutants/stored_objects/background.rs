@@ -12,8 +12,9 @@ use test_kit::Handler;
 
 use super::drill::{BUCKET, CENTRAL, Drill, EDGES, StepResult, id_of, serve, text};
 
-/// The seconds of a response that ends within a drain, and of one that does not.
+/// The seconds of a response that ends within a drain, of one that outlasts it, and of one that outlasts the story.
 const SHORT: u64 = 20;
+const LONG: u64 = 126;
 const ENDLESS: u64 = 3_000;
 
 /// The end of each response that the server has started; `None` once it is cancelled.
@@ -21,6 +22,84 @@ type Started = Arc<Lock<Vec<Option<Mono>>>>;
 
 pub(super) async fn play(drill: &mut Drill) -> StepResult {
     let [stopped, restarted, lost, remote] = EDGES;
+    let started = add_models(drill).await?;
+    drill.start(&EDGES, BUCKET).await?;
+    let mut expected = Vec::new();
+    let mut moved = String::new();
+    for (edge, seconds, status) in [
+        (stopped, ENDLESS, "moved"),
+        (restarted, ENDLESS, "failed"),
+        (lost, ENDLESS, "failed"),
+        (stopped, ENDLESS, "cancelled"),
+        (stopped, SHORT, "completed"),
+    ] {
+        for model in ["hosted", "own"] {
+            let request = json!({"model": model, "input": seconds.to_string(), "background": true});
+            let path =
+                format!("/v1/responses/{}", id_of(&drill.post(edge, "/v1/responses", &request).await?)?);
+            if status == "cancelled" {
+                require_status(drill, &path, "in_progress").await?;
+                drill.expect("settled", remote, (Method::POST, &format!("{path}/cancel")), 200).await?;
+            }
+            match (status, model) {
+                ("moved", "hosted") => moved = path,
+                ("moved", _) => expected.push((path, "failed")),
+                _other => expected.push((path, status)),
+            }
+        }
+    }
+    require_status(drill, &moved, "in_progress").await?;
+    drill.bucket.lock().fails_after_every = 3;
+    drill.mesh.stop(stopped);
+    drill.running.remove(stopped);
+    drill.machine(restarted)?.crash();
+    drill.machine(lost)?.crash();
+    drill.running.remove(lost);
+    drill.start(&[restarted], BUCKET).await?;
+    drill.sleep(130).await;
+    for (path, status) in &expected {
+        require_status(drill, path, status).await?;
+    }
+    // Two edges compete for a response that moves a second time.
+    drill.machine(stopped)?.crash();
+    drill.start(&[stopped, lost], BUCKET).await?;
+    drill.mesh.stop(restarted);
+    drill.running.remove(restarted);
+    for _poll in 0..10 {
+        require_status(drill, &moved, "in_progress").await?;
+        drill.sleep(1).await;
+    }
+    drill.expect("settled", remote, (Method::POST, &format!("{moved}/cancel")), 200).await?;
+    require_status(drill, &moved, "cancelled").await?;
+    drill.require_keys("suspended/", 0);
+    drill.sleep(10).await;
+
+    // The provider must be told of each of its four responses that did not complete.
+    require_counts(drill, &started, (10, 10, 4)).await
+}
+
+/// An edge without a bucket restarts twice.
+pub(super) async fn restart(drill: &mut Drill) -> StepResult {
+    let [edge, ..] = EDGES;
+    let started = add_models(drill).await?;
+    drill.start(&[edge], "").await?;
+    let request = json!({"model": "hosted", "input": (2 * LONG + 30).to_string(), "background": true});
+    let path = format!("/v1/responses/{}", id_of(&drill.post(edge, "/v1/responses", &request).await?)?);
+    for _restart in 0..2 {
+        drill.mesh.stop(edge);
+        drill.sleep(LONG).await;
+        drill.machine(edge)?.crash();
+        drill.start(&[edge], "").await?;
+        require_status(drill, &path, "in_progress").await?;
+        drill.sleep(8).await;
+    }
+    drill.sleep(20).await;
+    require_status(drill, &path, "completed").await?;
+    require_counts(drill, &started, (1, 1, 0)).await
+}
+
+/// Each call costs one nano-dollar.
+async fn add_models(drill: &Drill) -> StepResult<Started> {
     let started = Started::default();
     let server = drill.world.machine("slow").start();
     serve(&server, slow_server(&server, &started));
@@ -35,48 +114,14 @@ pub(super) async fn play(drill: &mut Drill) -> StepResult {
         ],
     });
     drill.mesh.apply(CENTRAL, &catalog.to_string()).await?;
-    drill.start(&EDGES, BUCKET).await?;
-    let mut expected = Vec::new();
-    for (edge, seconds, status) in [
-        (stopped, ENDLESS, "failed"),
-        (restarted, ENDLESS, "failed"),
-        (lost, ENDLESS, "failed"),
-        (stopped, ENDLESS, "cancelled"),
-        (stopped, SHORT, "completed"),
-    ] {
-        for model in ["hosted", "own"] {
-            let request = json!({"model": model, "input": seconds.to_string(), "background": true});
-            let path =
-                format!("/v1/responses/{}", id_of(&drill.post(edge, "/v1/responses", &request).await?)?);
-            if status == "cancelled" {
-                require_status(drill, &path, "in_progress").await?;
-                drill.expect("settled", remote, (Method::POST, &format!("{path}/cancel")), 200).await?;
-            }
-            expected.push((path, status));
-        }
-    }
-    drill.mesh.stop(stopped);
-    drill.running.remove(stopped);
-    drill.machine(restarted)?.crash();
-    drill.machine(lost)?.crash();
-    drill.running.remove(lost);
-    drill.start(&[restarted], BUCKET).await?;
-    drill.sleep(130).await;
-    for (path, status) in &expected {
-        require_status(drill, path, status).await?;
-    }
-    drill.start(&[lost], BUCKET).await?;
-    drill.sleep(10).await;
+    Ok(started)
+}
 
-    // Each call costs one nano-dollar. The provider must be told of each of its four responses that did not complete.
+async fn require_counts(drill: &mut Drill, started: &Started, expected: (usize, u64, usize)) -> StepResult {
     let cost: u64 = drill.mesh.operator().lifetime_usage(CENTRAL).await?.iter().map(|row| row.cost.0).sum();
     let ends = started.lock().clone();
     let counts = (ends.len(), cost, ends.iter().filter(|end| end.is_none()).count());
-    drill.require(
-        "settled",
-        counts == (10, 10, 4),
-        format!("runs, charges and cancellations are {counts:?}"),
-    );
+    drill.require("settled", counts == expected, format!("runs, charges and cancellations are {counts:?}"));
     Ok(())
 }
 

@@ -8,15 +8,17 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{TenantId, WallMs};
+use base::{Feature, TenantId, WallMs};
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use wire::codec;
 use wire::responses::{BucketRecord, StoreRecord};
 use wire::stored::ObjectOwner;
 
 use super::retention::{Retention, USES};
 use super::{Bucket, WINDOW, tenants};
-use crate::pipeline::store::table;
+use crate::pipeline::store::{storage, table};
 
 /// Records with a turn.
 pub(super) const TURNS: &str = "responses/";
@@ -46,10 +48,12 @@ impl BucketRecords {
 
     pub(crate) async fn save(&self, SavedRecord { record, used, ancestors }: SavedRecord) -> io::Result<()> {
         let Some(first) = record.ids.first() else { return Ok(()) };
-        let whole =
-            encode(&BucketRecord::Record { record: Box::new(StoreRecord::clone(&record)), used, ancestors })?;
+        let whole = encode(
+            &self.bucket,
+            &BucketRecord::Record { record: Box::new(StoreRecord::clone(&record)), used, ancestors },
+        )?;
         let tenant = record.tenant_id();
-        let alias = encode(&BucketRecord::Alias(first.clone()))?;
+        let alias = encode(&self.bucket, &BucketRecord::Alias(first.clone()))?;
         let mut objects = Vec::new();
         for id in &record.ids {
             objects.push((
@@ -88,14 +92,14 @@ impl BucketRecords {
                     wanted.clear();
                     let objects = self.bucket.get_all(&keys).await?;
                     for object in objects.into_iter().flatten() {
-                        match codec::decode_state(&object.body) {
-                            Ok(BucketRecord::Alias(first)) => wanted.extend([first]),
-                            Ok(BucketRecord::Record { record, used, ancestors }) => {
+                        match decode(&object.body) {
+                            Some(BucketRecord::Alias(first)) => wanted.extend([first]),
+                            Some(BucketRecord::Record { record, used, ancestors }) => {
                                 bytes += table::size(&record);
                                 known.extend(record.ids.iter().cloned());
                                 found.push(SavedRecord { record: Arc::from(record), used, ancestors });
                             }
-                            Err(_damaged) => self.bucket.node.metrics.store.count("disk_error"),
+                            None => self.bucket.node.metrics.store.count("disk_error"),
                         }
                     }
                 }
@@ -177,6 +181,14 @@ fn owner_key(id: &str) -> String {
     format!("{OWNERS}{:032x}", hash(id))
 }
 
-fn encode(record: &BucketRecord) -> io::Result<Bytes> {
-    codec::encode_state(record).map(Bytes::from).map_err(super::unavailable)
+/// Release 0.3 cannot read a value that has a checksum.
+pub(super) fn encode(bucket: &Bucket, value: &impl Serialize) -> io::Result<Bytes> {
+    let encoded = codec::encode_state(value).map_err(super::unavailable)?;
+    let is_checked = bucket.node.host.formats().supports(Feature::CheckedStorage);
+    Ok(if is_checked { storage::with_checksum(&encoded) } else { encoded.into() })
+}
+
+/// `None` if the value is damaged: with its checksum in front, it does not decode as one that has none.
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    codec::decode_state(storage::verify(bytes).unwrap_or(bytes)).ok()
 }

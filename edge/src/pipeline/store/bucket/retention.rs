@@ -10,10 +10,9 @@ use std::time::Duration;
 use base::{TenantId, WallMs};
 use bytes::Bytes;
 use runtime::Lock;
-use wire::codec;
 use wire::responses::StoreRecord;
 
-use super::records::{BucketRecords, IDS, SavedRecord, TURNS, hash, remove_keys};
+use super::records::{BucketRecords, IDS, SavedRecord, TURNS, decode, encode, hash, remove_keys};
 use super::{ListedObject, Precondition, tenants, unavailable};
 
 pub(super) const USES: &str = "uses/";
@@ -126,7 +125,7 @@ impl BucketRecords {
         let mut all = Uses::new();
         for object in self.bucket.get_all(&keys).await? {
             let object = object.ok_or_else(|| unavailable("another edge is merging the times of use"))?;
-            for (hash, used) in codec::decode_state::<Uses>(&object.body).unwrap_or_default() {
+            for (hash, used) in decode::<Uses>(&object.body).unwrap_or_default() {
                 all.entry(hash).and_modify(|known| *known = used.max(*known)).or_insert(used);
             }
         }
@@ -138,7 +137,7 @@ impl BucketRecords {
             return Ok(());
         }
         let key = tenants::key(USES, tenant, &format!("{:016x}", self.bucket.node.host.random_u64()));
-        let body = Bytes::from(codec::encode_state(uses).map_err(unavailable)?);
+        let body = encode(&self.bucket, uses)?;
         self.bucket.register(tenant).await?;
         self.bucket.put(&key, &body, Precondition::None).await.map(drop)
     }

@@ -7,10 +7,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Era, Mono, Stamp, TenantId};
 use runtime::Lock;
+use tokio::sync::OnceCell;
 
 use super::{Bucket, ListedObject, Precondition, records};
 
@@ -20,6 +22,8 @@ pub(crate) const OBJECTS: &str = "objects/";
 pub(crate) const DATA: &str = "data/";
 /// The leases of unfinished batches.
 pub(crate) const LEASES: &str = "leases/";
+/// The requests of background responses that wait for an edge.
+pub(crate) const SUSPENDED: &str = "suspended/";
 const TENANTS: &str = "tenants/";
 
 /// An edge that goes on storing repeats a registration after this long.
@@ -28,8 +32,9 @@ const REGISTRATION_TTL: Duration = Duration::from_secs(30);
 /// A deleted tenant's registration is kept, and its erasure repeated, until it has this age.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(600);
 
-/// When this process last registered each tenant.
-pub(super) type Registered = Lock<BTreeMap<TenantId, Mono>>;
+/// When this process last began to register each tenant, and whether that has succeeded. Concurrent requests share
+/// one write, because stores limit the writes of a key.
+pub(super) type Registered = Lock<BTreeMap<TenantId, (Mono, Arc<OnceCell<()>>)>>;
 
 /// A key of a tenant, or with an empty `rest` the prefix of all its keys of one kind.
 pub(crate) fn key(kind: &str, tenant: &TenantId, rest: &str) -> String {
@@ -46,17 +51,28 @@ pub(crate) fn split_key(key: &str) -> Option<(TenantId, &str)> {
 impl Bucket {
     /// Must precede the writing of a tenant's content.
     pub(crate) async fn register(&self, tenant: &TenantId) -> io::Result<()> {
+        let write = || async {
+            let snapshot = self.node.snapshots.load();
+            if !snapshot.catalog().has_tenant(tenant) {
+                return Err(super::unavailable("the tenant is not in this edge's configuration"));
+            }
+            self.write_registration(tenant, snapshot.stamp()).await
+        };
+        let registration = self.registration(tenant);
+        // The timeout leaves the first request the time to fail by itself, and so to trigger a probe.
+        let timeout = super::TIMEOUT + super::PROBE_INTERVAL;
+        let written = self.node.host.timeout(timeout, registration.get_or_try_init(write)).await;
+        written.map_err(|_elapsed| super::unavailable("the request timed out"))?.copied()
+    }
+
+    fn registration(&self, tenant: &TenantId) -> Arc<OnceCell<()>> {
         let now = self.node.host.now();
-        if self.registered.lock().get(tenant).is_some_and(|at| now.since(*at) < REGISTRATION_TTL) {
-            return Ok(());
+        let mut registered = self.registered.lock();
+        let known = registered.entry(tenant.clone()).or_insert_with(|| (now, Arc::default()));
+        if now.since(known.0) >= REGISTRATION_TTL {
+            *known = (now, Arc::default());
         }
-        let snapshot = self.node.snapshots.load();
-        if !snapshot.catalog().has_tenant(tenant) {
-            return Err(super::unavailable("the tenant is not in this edge's configuration"));
-        }
-        self.write_registration(tenant, snapshot.stamp()).await?;
-        self.registered.lock().insert(tenant.clone(), now);
-        Ok(())
+        Arc::clone(&known.1)
     }
 
     /// Erases the content of deleted tenants, and the responses that a tenant may no longer have here. Returns the
@@ -64,7 +80,7 @@ impl Bucket {
     pub(crate) async fn sweep_tenants(&self) -> io::Result<Vec<TenantId>> {
         let now = self.node.host.now();
         let mut present = Vec::new();
-        self.registered.lock().retain(|_tenant, at| now.since(*at) < REGISTRATION_TTL);
+        self.registered.lock().retain(|_tenant, (at, _written)| now.since(*at) < REGISTRATION_TTL);
         for listed in self.list(TENANTS).await? {
             let Some((id, era)) = split_key(&listed.key) else { continue };
             let snapshot = self.node.snapshots.load();
@@ -105,7 +121,7 @@ impl Bucket {
     }
 
     async fn erase(&self, tenant: &TenantId, registration: &ListedObject) -> io::Result<()> {
-        for kind in [OBJECTS, LEASES, DATA] {
+        for kind in [OBJECTS, LEASES, DATA, SUSPENDED] {
             self.delete_prefix(&key(kind, tenant, "")).await?;
         }
         records::erase(self, tenant, true).await?;

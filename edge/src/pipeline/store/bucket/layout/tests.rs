@@ -9,7 +9,7 @@ use egress::{Egress, EgressOptions, MemoryBudget};
 use runtime::{
     AbortOnDrop, ByteStream, Environment, Host, HostNetwork, HostParts, Lock, StopHandle, StreamListener,
 };
-use test_kit::bucket::TestBucket;
+use test_kit::bucket::{TestBucket, Vendor};
 use test_kit::{HttpOptions, serve_connection};
 use wire::stored::BucketStatus;
 
@@ -28,6 +28,18 @@ const TWO_STEPS: &[Migration] = &[
     Migration { level: 2, min_version: 1, run: |bucket| Box::pin(copy_to_new_keys(bucket)) },
     Migration { level: 3, min_version: 2, run: |bucket| Box::pin(bucket.delete_prefix("old/")) },
 ];
+
+#[tokio::test(start_paused = true)]
+async fn conditions_hold_from_the_first_write_in_a_store_that_wants_bare_tags() {
+    let store = TestStore::with(&[("a", "1")]);
+    store.objects.lock().vendor = Vendor::Ceph;
+    let edge = store.edge("e", &[], 3);
+    let first = Precondition::Version("\"1\"");
+    for (only_if, body) in [(first, "2"), (first, "3"), (Precondition::Absent, "4")] {
+        assert_eq!(edge.bucket.put("a", &body.into(), only_if).await.unwrap().is_some(), body == "2");
+    }
+    assert_eq!(store.get("a").unwrap(), "2");
+}
 
 #[tokio::test(start_paused = true)]
 async fn an_unmarked_bucket_is_used_as_it_is_until_the_mesh_has_the_level_of_a_migration() {

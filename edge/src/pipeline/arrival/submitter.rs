@@ -1,11 +1,13 @@
-//! What a batch keeps of the request that created it, so that its lines are attributed and routed as that request would be.
+//! What a batch or a suspended response keeps of the request that created it, so that its calls are attributed and routed
+//! as that request would be.
 
+use base::{Feature, UserHash};
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, Request};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use percent_encoding::percent_decode_str;
 use rules::MapVariable;
+use runtime::Host;
 
-use crate::api::EndpointRequest;
 use crate::identity::Caller;
 use crate::ingress::idempotency_key::IDEMPOTENCY_KEY;
 use crate::ingress::{self, ClientLocation, headers};
@@ -13,34 +15,43 @@ use crate::ingress::{self, ClientLocation, headers};
 /// No header can have these names.
 const QUERY: &str = ":query";
 const COUNTRY: &str = ":country";
+const USER_HASH: &str = ":user";
 
 /// The client's country, its headers that attribute usage, and the headers and query parameters that rules read. Others
-/// may hold secrets, and are not stored.
+/// may hold secrets, and are not stored. The end user is hashed, unless a rule reads the name.
 pub(crate) fn describe(
-    EndpointRequest { head, connection, .. }: &EndpointRequest,
+    host: &Host,
+    uri: &Uri,
+    sent: &HeaderMap,
+    location: ClientLocation,
     caller: &Caller,
 ) -> Vec<(String, Vec<u8>)> {
     let is_read = |map, key: &str| caller.rules().reads_entry(map, key);
-    let kept = head.headers.iter().filter(|(name, _value)| {
-        [headers::USER, headers::SCENARIO].contains(&name.as_str())
+    let hashes_user = host.formats().supports(Feature::CheckedStorage);
+    let kept = sent.iter().filter(|(name, _value)| {
+        name.as_str() == headers::SCENARIO
+            || (name.as_str() == headers::USER && !hashes_user)
             || (**name != IDEMPOTENCY_KEY && is_read(MapVariable::Headers, name.as_str()))
     });
     let mut fields: Vec<_> =
         kept.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
-    let pairs = ingress::query(&head.uri).filter(|pair| {
+    let user = sent.get(headers::USER).and_then(|name| headers::user_hash(name.as_bytes()));
+    fields.extend(user.map(|user| (USER_HASH.to_owned(), user.0.to_string().into_bytes())));
+    let pairs = ingress::query(uri).filter(|pair| {
         let name = pair.split('=').next().unwrap_or_default().replace('+', " ");
         is_read(MapVariable::Query, &percent_decode_str(&name).decode_utf8_lossy())
     });
     let query = pairs.collect::<Vec<_>>().join("&");
     fields.extend((!query.is_empty()).then(|| (QUERY.to_owned(), query.into_bytes())));
-    if let ClientLocation::Country(country) = connection.location {
+    if let ClientLocation::Country(country) = location {
         fields.push((COUNTRY.to_owned(), country.as_str().into()));
     }
     fields
 }
 
-/// The head and the location of a line's request to `path`, from the `fields` of [`describe`].
-pub(super) fn restore(path: &str, fields: &[(String, Vec<u8>)]) -> (Parts, ClientLocation) {
+/// The head and the location of a line's request to `path`, from the `fields` of [`describe`]. The head has the end
+/// user's [`UserHash`] as an extension.
+pub(crate) fn restore(path: &str, fields: &[(String, Vec<u8>)]) -> (Parts, ClientLocation) {
     let field = |wanted: &str| str::from_utf8(&fields.iter().find(|(name, _value)| name == wanted)?.1).ok();
     let (mut head, ()) = Request::new(()).into_parts();
     head.uri = field(QUERY)
@@ -50,6 +61,9 @@ pub(super) fn restore(path: &str, fields: &[(String, Vec<u8>)]) -> (Parts, Clien
         name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value).ok())
     };
     head.headers.extend(fields.iter().filter_map(header));
+    if let Some(user) = field(USER_HASH).and_then(|hash| hash.parse().ok()) {
+        head.extensions.insert(UserHash(user));
+    }
     head.headers.insert(headers::PRIORITY, HeaderValue::from_static("batch"));
     (
         head,
