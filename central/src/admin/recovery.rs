@@ -100,8 +100,10 @@ impl AdminState {
                     "the recovery has not finished: {why}. See `portolan status`, and repeat it"
                 ))
             };
+            let regions = self.webhooks.known_regions();
             self.consensus.recover(survey, edges, lost).await.map_err(unfinished)?;
             self.consensus.read_index().await.map_err(|error| unfinished(error.to_string()))?;
+            self.webhooks.report_removed(&regions).await;
         }
         Ok(response)
     }

@@ -156,12 +156,14 @@ pub fn call_head() -> CallHead {
         keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
+        batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
         may_retain: base::Since::default(),
+        credential: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

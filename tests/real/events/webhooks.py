@@ -98,7 +98,8 @@ def check(mesh: Cluster, url: str) -> None:
     wait_for("the recovery", lambda: received("region.recovered"))
 
     expected = ["test", "key.suspended", "rollout.aborted", "budget.threshold", "latch.set", "region.lost"]
-    assert [event["type"] for event in events] == [*expected, "region.recovered"], events
+    types = [event["type"] for event in events if not event["type"].startswith("problem.")]
+    assert types == [*expected, "region.recovered"], events
     assert len(messages) == 1 and "demo-small at eu" in messages[0], messages
     assert not any(secret in mesh.logs() for secret in [*SECRETS, "private-path"])
     print(mesh.operate("webhooks", "list"))

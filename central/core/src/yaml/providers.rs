@@ -2,7 +2,7 @@
 
 use base::Name;
 use serde_json::Value;
-use settings::scalar::{NAME, POSITIVE, REGION_NAME, U32, U64};
+use settings::scalar::{FLAG, NAME, POSITIVE, REGION_NAME, U32, U64};
 use settings::shape::Shape::List;
 use settings::shape::{INTEGER, TEXT};
 use settings::{FieldReader, positive, text};
@@ -69,6 +69,8 @@ section! {
     fn policy(fields) -> ProviderPolicy;
     /// A status page whose outages make routes try this provider's models last.
     status_feed: nested(StatusFeed, status_feed::read);
+    /// Sends the lines of batches at the `flex` tier, unless a batch or a line chooses a tier.
+    flex_batches: or(FLAG, false);
     /// The service in the model catalogue that prices its models, `self-hosted` for free ones, or `none`. Default: by its
     /// preset or host.
     catalogue: optional(TEXT.parsed_by(super::listing::service_name));
@@ -97,6 +99,12 @@ fn account(
     }
     if has_keys && auth.is_some_and(Auth::is_identity) {
         fields.invalid("keys", "do not apply to a cloud identity; leave them out, and set rates in `limits`");
+        return None;
+    }
+    let has_limits = limits.as_ref().is_some_and(|limits| !limits.is_empty());
+    if (has_keys || has_limits) && auth.is_some_and(Auth::is_client) {
+        let field = if has_keys { "keys" } else { "limits" };
+        fields.invalid(field, "do not apply, because each client has its own account; leave them out");
         return None;
     }
     file.budgets.extend(limits?);
@@ -148,7 +156,8 @@ pub(super) fn credential(
     auth: Option<&Auth>,
 ) -> Option<Option<FieldSecret>> {
     let secret = secrets.read(fields, "credential")?;
-    let checked = auth.zip(secret.as_ref()).filter(|(auth, secret)| secret.is_known || auth.is_identity());
+    let checked =
+        auth.zip(secret.as_ref()).filter(|(auth, secret)| secret.is_known || !auth.takes_credential());
     if let Some(Err(bad)) = checked.map(|(auth, secret)| signing::check(auth, &secret.text)) {
         fields.invalid("credential", bad.to_string());
         return None;

@@ -344,8 +344,12 @@ impl EgressState {
             if !member.has_probe() {
                 return member.set_problem(ReplicaProblemKind::Probe, None);
             }
-            member.begin_probe(shared.host.now());
+            let began = shared.host.now();
+            member.begin_probe(began);
             let sent = shared.send_probe(permit, &call, body).await;
+            if sent.is_ok() {
+                member.time_probe(began, shared.host.now());
+            }
             member.end_probe(WaitOutcome::of(sent.as_ref().err().map(|(code, _why)| *code)));
             let failure = sent
                 .err()
@@ -446,12 +450,14 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
+        batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
         may_retain: base::Since::default(),
+        credential: base::Since::default(),
         purpose: base::Since::default(),
     }
 }
