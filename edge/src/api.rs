@@ -83,6 +83,17 @@ impl EndpointRequest {
         target: CallTarget,
         body: Bytes,
     ) -> BoxFuture<'static, HandlerResult> {
+        self.call_from(CallOrigin::Endpoint, request, target, body)
+    }
+
+    fn call_from(
+        &self,
+        origin: CallOrigin,
+        request: RequestId,
+        target: CallTarget,
+        body: Bytes,
+    ) -> BoxFuture<'static, HandlerResult> {
+        let user = origin.batch().and_then(|line| line.user);
         let edge = Arc::clone(&self.edge);
         let mut headers = self.head.headers.clone();
         for framing_header in [CONTENT_TYPE, CONTENT_LENGTH, CONTENT_ENCODING] {
@@ -92,12 +103,12 @@ impl EndpointRequest {
         let uri = self.head.uri.clone();
         let key = self.current_key();
         let connection = Arc::clone(&self.connection);
-        let arrival =
-            edge.arrive(RequestHead { request, key, target, connection, headers }, CallOrigin::Endpoint);
+        let arrival = edge.arrive(RequestHead { request, key, target, connection, headers }, origin);
         let token = self.token.clone();
         async move {
             let mut arrival = arrival?;
             (arrival.debug, arrival.uri, arrival.token) = (debug, uri, token);
+            arrival.attribution.default_user(user);
             pipeline::call_boxed(&edge, arrival, RequestBody::Buffered(Some(body))).await
         }
         .boxed()

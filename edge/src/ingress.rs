@@ -66,6 +66,7 @@ pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<ResponseBo
 pub(crate) struct ConnectionInfo {
     /// HTTP version, as records and metrics name it.
     pub(crate) http: &'static str,
+    pub(crate) is_tls: bool,
     /// Advertises HTTP/3 to clients of other versions.
     pub(crate) alt_svc: Option<HeaderValue>,
     /// Whether metrics are served here.

@@ -178,6 +178,9 @@ async fn accept(
         CacheLookup::Forward(cache) => (optional.cache, optional.recorder) = (cache, recorder),
     }
     edge.pacer.repeat_refusal(request, call.model())?;
+    if let Some(line) = request.arrival.origin.batch() {
+        call.prefer_flex(line, request.caller.snapshot().catalog());
+    }
     let mut route = edge.router.route(request, &mut call).await?;
     let permit = edge.admission.admit(request, &mut call, &mut route).await?;
     optional.cache.slot.iter().for_each(|slot| slot.check_route(&route));
@@ -215,6 +218,9 @@ impl AdmittedCall {
                 route.hang = Suspicion::None;
                 if route.is_last_resort() {
                     fallback::mark_last_resort(edge, &mut started);
+                }
+                if let Some((slot, open)) = slot.as_ref().zip(state.view()) {
+                    slot.check_model(&route, open);
                 }
                 edge.shadows.sample(&call, &mut state);
                 (Ok(started), StreamContinuer::of(&edge.dispatcher, call, route, &mut state))
@@ -257,6 +263,9 @@ async fn recover(
     state: &mut CallState,
     error: Rejection,
 ) -> (Result<StartedResponse, DispatchFailure>, Option<Box<StreamContinuer>>) {
+    if dispatch::is_deferred(state, error.code()) {
+        return (Err(error.into()), None);
+    }
     if let (None, None, Some(open)) = (&slot, route.fallback_model(), state.view()) {
         let tenant = &open.caller.principal().tenant;
         edge.pacer.record_failure(tenant, &open.arrival, call.model(), &error);

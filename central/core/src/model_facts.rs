@@ -15,7 +15,7 @@ use wire::catalog::policy::listing::{ModelFacts, StoredFacts, fine_tune_base};
 use wire::catalog::{AudioBounds, Model, Operation};
 
 use crate::yaml::{self, prices};
-pub use hosting::{is_hosted_only, is_private_host};
+pub use hosting::is_hosted_only;
 
 /// The `catalogue` of servers whose models cost nothing.
 pub const SELF_HOSTED: &str = "self-hosted";

@@ -27,6 +27,9 @@ const MAX_LEASE_S: u64 = 86_400;
 /// After a timeout, requests fail at once for this long, so that a start of `serve` waits for a silent Vault only once.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The pauses before the retries of a request that Vault asks to repeat. A server error gets only the first.
+const RETRY_PAUSES_MS: [u64; 3] = [100, 500, 2_000];
+
 /// A field could not be read. No message quotes a response, a token or a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum VaultError {
@@ -229,6 +232,18 @@ impl VaultClient {
         // Vault Agent can be set to reject requests without this header.
         let request = request.header("x-vault-request", "true").body(body);
         let request = request.map_err(|error| VaultError::Unavailable(error.to_string()))?;
+        let mut response = self.send_once(request.clone()).await?;
+        for (retries, pause_ms) in RETRY_PAUSES_MS.into_iter().enumerate() {
+            if !(asks_to_retry(response.0) || (retries == 0 && response.0.is_server_error())) {
+                break;
+            }
+            self.host.sleep(Duration::from_millis(pause_ms)).await;
+            response = self.send_once(request.clone()).await?;
+        }
+        Ok(response)
+    }
+
+    async fn send_once(&self, request: Request<Bytes>) -> Result<(StatusCode, Value), VaultError> {
         let call = self.http.request(&self.config.url, request).timeout(REQUEST_TIMEOUT);
         let response = call.max_bytes(MAX_RESPONSE_BYTES).send().await.map_err(|error| {
             if matches!(error.kind, FetchErrorKind::Timeout(_)) {
@@ -257,7 +272,12 @@ fn renewal_delay(body: &Value) -> Option<Duration> {
 }
 
 fn is_rejection(status: StatusCode) -> bool {
-    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS
+    status.is_client_error() && !asks_to_retry(status)
+}
+
+/// A standby answers 412 until it has replicated a new token.
+fn asks_to_retry(status: StatusCode) -> bool {
+    status == StatusCode::PRECONDITION_FAILED || status == StatusCode::TOO_MANY_REQUESTS
 }
 
 fn token_header(token: &str) -> Result<HeaderValue, VaultError> {

@@ -17,7 +17,7 @@ mod udp;
 pub use files::GeoFileError;
 pub use live_zone::LiveZone;
 pub use maps::{GeoLocator, GeoSources};
-pub use resolver::resolve;
+pub use resolver::{AnsweredQueries, resolve};
 pub use service::{GeoService, GeoStartError};
 
 #[cfg(test)]

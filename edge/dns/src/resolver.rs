@@ -4,6 +4,7 @@
 mod exchange;
 mod system;
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::try_join_all;
@@ -20,6 +21,10 @@ const PARALLEL_LOOKUPS: usize = 16;
 /// SRV weights are scaled down to at most this.
 const MAX_WEIGHT: u32 = 100;
 
+/// The queries that last gave a name's servers. Keep one for each name.
+#[derive(Debug, Default)]
+pub struct AnsweredQueries(Vec<(Name, RecordType)>);
+
 /// Returns the servers of `name`, sorted by address; none if it has no such records. `port` is for address records.
 ///
 /// # Errors
@@ -29,9 +34,11 @@ pub async fn resolve(
     name: &str,
     port: u16,
     records: DnsRecords,
+    answered: &mut AnsweredQueries,
 ) -> Result<Vec<DnsEndpoint>, String> {
     let resolver = StubResolver { host, config: ResolverConfig::load(host).await? };
-    let mut found = resolver.search(name, port, records).await?;
+    let mut found =
+        resolver.search(name, port, records, answered).await.map_err(|error| error.to_string())?;
     found.sort_unstable();
     found.dedup_by_key(|endpoint| endpoint.address);
     Ok(found)
@@ -43,13 +50,20 @@ struct StubResolver<'a> {
 }
 
 impl StubResolver<'_> {
-    /// A failure ends the search, because a later domain could name another service.
-    async fn search(&self, name: &str, port: u16, records: DnsRecords) -> Result<Vec<DnsEndpoint>, String> {
+    /// Skips a query that the name servers refuse, as glibc does, unless it has `answered` before: a later domain could
+    /// name another service. Servers that do not respond end the search.
+    async fn search(
+        &self,
+        name: &str,
+        port: u16,
+        records: DnsRecords,
+        answered: &mut AnsweredQueries,
+    ) -> io::Result<Vec<DnsEndpoint>> {
         let kinds: &[RecordType] = match records {
             DnsRecords::A => &[RecordType::A],
             DnsRecords::Aaaa => &[RecordType::AAAA],
             DnsRecords::Ip => &[RecordType::A, RecordType::AAAA],
-            DnsRecords::Srv => &[],
+            DnsRecords::Srv => &[RecordType::SRV],
         };
         let endpoint = |ip| DnsEndpoint { address: SocketAddr::new(ip, port), standby: false, weight: 1 };
         let is_wanted =
@@ -57,22 +71,43 @@ impl StubResolver<'_> {
         let mut found: Vec<_> =
             self.config.static_addresses(name).into_iter().filter(is_wanted).map(endpoint).collect();
         let mut candidates = self.config.candidates(name).into_iter();
+        let mut sources = Vec::new();
+        let mut failure = None;
         while found.is_empty()
             && let Some(candidate) = candidates.next()
         {
-            if records == DnsRecords::Srv {
-                found = self.services(&candidate).await?;
-            }
-            for kind in kinds {
-                found.extend(
-                    self.ask(&candidate, *kind).await?.answers.iter().filter_map(address).map(endpoint),
-                );
+            for &kind in kinds {
+                let query = (candidate.clone(), kind);
+                let result = if kind == RecordType::SRV {
+                    self.services(&candidate).await
+                } else {
+                    let response = self.ask(&candidate, kind).await;
+                    response
+                        .map(|response| response.answers.iter().filter_map(address).map(endpoint).collect())
+                };
+                match result {
+                    Ok(more) => {
+                        sources.extend((!more.is_empty()).then_some(query));
+                        found.extend(more);
+                    }
+                    Err(error)
+                        if answered.0.contains(&query)
+                            || (found.is_empty() && error.kind() != io::ErrorKind::Other) =>
+                    {
+                        return Err(error);
+                    }
+                    Err(error) => failure = failure.or(Some(error)),
+                }
             }
         }
-        Ok(found)
+        if !found.is_empty() {
+            answered.0 = sources;
+        }
+        // The queries that have answered before can tell that no server is left.
+        failure.filter(|_error| answered.0.is_empty()).map_or(Ok(found), Err)
     }
 
-    async fn services(&self, name: &Name) -> Result<Vec<DnsEndpoint>, String> {
+    async fn services(&self, name: &Name) -> io::Result<Vec<DnsEndpoint>> {
         let response = self.ask(name, RecordType::SRV).await?;
         let mut services = Vec::new();
         for record in &response.answers {
@@ -92,11 +127,7 @@ impl StubResolver<'_> {
     }
 
     /// The IPv4 addresses of a target, or else its IPv6 addresses, so that a server with both counts once.
-    async fn target<'s>(
-        &self,
-        service: &'s SRV,
-        response: &Message,
-    ) -> Result<Vec<(&'s SRV, IpAddr)>, String> {
+    async fn target<'s>(&self, service: &'s SRV, response: &Message) -> io::Result<Vec<(&'s SRV, IpAddr)>> {
         for kind in [RecordType::A, RecordType::AAAA] {
             let is_wanted = |record: &&Record| record.record_type() == kind && record.name == service.target;
             let mut found: Vec<_> =
@@ -112,12 +143,15 @@ impl StubResolver<'_> {
     }
 
     /// Asks each name server in turn, for two rounds.
-    async fn ask(&self, name: &Name, kind: RecordType) -> Result<Message, String> {
-        let mut failure = "no name server is configured".to_owned();
+    async fn ask(&self, name: &Name, kind: RecordType) -> io::Result<Message> {
+        let mut failure = io::Error::other("no name server is configured");
         for server in self.config.servers.repeat(2) {
             match exchange::ask(self.host, server, Query::query(name.clone(), kind)).await {
                 Ok(response) => return Ok(response),
-                Err(error) => failure = format!("{kind} query for {name} at {server}: {error}"),
+                Err(error) => {
+                    failure =
+                        io::Error::new(error.kind(), format!("{kind} query for {name} at {server}: {error}"))
+                }
             }
         }
         Err(failure)
@@ -148,7 +182,48 @@ fn weigh(found: &[(&SRV, IpAddr)]) -> Vec<DnsEndpoint> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use hickory_proto::op::{MessageType, ResponseCode};
+    use hickory_proto::rr::rdata::A;
+
     use super::*;
+
+    #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "the imitated name server needs a plain socket")]
+    async fn a_failed_query_is_skipped_unless_it_gave_the_last_answer() {
+        let host = Host::real();
+        let is_down = Arc::new(AtomicBool::new(false));
+        let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let environment = runtime::Environment::default();
+        let mut config =
+            ResolverConfig::parse("search broken own other", String::new(), &environment).unwrap();
+        config.servers = vec![socket.local_addr().unwrap()];
+        let _server = host.spawn("dns", serve(socket, Arc::clone(&is_down))).abort_on_drop();
+        let resolver = StubResolver { host: &host, config };
+        let mut answered = AnsweredQueries::default();
+        assert_eq!(resolver.search("gpu", 80, DnsRecords::Ip, &mut answered).await.unwrap().len(), 1);
+        is_down.store(true, Ordering::Relaxed);
+        let error = resolver.search("gpu", 80, DnsRecords::Ip, &mut answered).await.unwrap_err();
+        assert!(error.to_string().contains("gpu.own"), "{error}");
+    }
+
+    /// Has an A record in the domain `other`, and in `own` until that `is_down`. Every other query fails.
+    async fn serve(socket: tokio::net::UdpSocket, is_down: Arc<AtomicBool>) {
+        let mut buffer = [0; 512];
+        while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
+            let mut message = Message::from_vec(&buffer[..length]).unwrap();
+            let has = |name: &str| message.queries == [Query::query(name.parse().unwrap(), RecordType::A)];
+            if has("gpu.other.") || (has("gpu.own.") && !is_down.load(Ordering::Relaxed)) {
+                message.answers.push(Record::from_rdata(Name::root(), 1, RData::A(A::new(192, 0, 2, 1))));
+            } else {
+                message.metadata.response_code = ResponseCode::ServFail;
+            }
+            message.metadata.message_type = MessageType::Response;
+            socket.send_to(&message.to_vec().unwrap(), client).await.unwrap();
+        }
+    }
 
     #[test]
     fn later_priorities_are_standbys_and_only_unequal_weights_count() {

@@ -80,6 +80,7 @@ async fn respond(edge: &Arc<Edge>, request: RelayedRequest) -> Response<Response
     let id = RequestId::new(edge.host.wall(), edge.node.rng.next_u128());
     let connection = Arc::new(ConnectionInfo {
         http: "playground",
+        is_tls: false,
         alt_svc: None,
         metrics: false,
         connections: Gauge::default(),

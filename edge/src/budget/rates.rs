@@ -68,6 +68,11 @@ impl Budgets {
         self.shared.rates.queue.get_or_init(|| queue.clone());
     }
 
+    /// The limiter of a budget that is a rate of a provider's account.
+    pub(crate) fn rate_limiter(&self, budget: BudgetId) -> Option<SharedLimiter> {
+        self.shared.rates.limiters.load().get(&budget).cloned()
+    }
+
     /// Takes the amounts of providers' rates from their limiters.
     pub(super) async fn take_rates(
         &self,
@@ -75,7 +80,7 @@ impl Budgets {
     ) -> Result<Vec<RatePermit>, BudgetError> {
         let mut taken = Vec::new();
         for &(budget, amount) in amounts {
-            let Some(limiter) = self.shared.rates.limiters.load().get(&budget).cloned() else { continue };
+            let Some(limiter) = self.rate_limiter(budget) else { continue };
             let queue = self.shared.rates.queue.get().ok_or(BudgetError::Unavailable { budget })?;
             let request = LimitRequest {
                 level: LimitLevel::Model,

@@ -365,6 +365,7 @@ impl BoundListener {
         let via = |http, alt_svc| {
             Arc::new(ConnectionInfo {
                 http,
+                is_tls: self.tls.is_some(),
                 alt_svc,
                 metrics: self.metrics,
                 connections: metrics.connections(http),

@@ -335,6 +335,7 @@ mod tests {
     fn ask(method: &Method, target: &str) -> Result<PathMatch, PathError> {
         let connection = ConnectionInfo {
             http: "1.1",
+            is_tls: false,
             alt_svc: None,
             metrics: false,
             connections: Gauge::default(),

@@ -125,8 +125,9 @@ async fn follow(
     changed: Arc<Notify>,
 ) {
     let mut last = LastAnswer::default();
+    let mut answered = geodns::AnsweredQueries::default();
     loop {
-        last.update(geodns::resolve(&host, &name, port, records).await, host.now());
+        last.update(geodns::resolve(&host, &name, port, records, &mut answered).await, host.now());
         if answer.send_replace(last.clone()) != last {
             let replicas = last.endpoints.len();
             match &last.problem {

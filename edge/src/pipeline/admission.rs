@@ -9,6 +9,7 @@
 
 mod fitting;
 pub(crate) mod headers;
+mod headroom;
 mod leases;
 mod preview;
 mod rates;
@@ -237,6 +238,9 @@ async fn acquire(
     route: &mut CallRoute,
     mut now: Mono,
 ) -> Result<AdmissionPermit, AdmissionError> {
+    if let Some(line) = request.arrival.origin.batch() {
+        admission.check_headroom(line, &request.caller, route)?;
+    }
     let passed = match try_first_model(admission, request, route, now) {
         Some(grant) if grant.permits.is_confirmed() => grant,
         unconfirmed => {

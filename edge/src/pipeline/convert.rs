@@ -11,6 +11,7 @@ pub(crate) mod continuation;
 mod defaults;
 mod description;
 mod engine;
+mod flex;
 mod foreign;
 mod history;
 pub(crate) mod large;
@@ -113,6 +114,7 @@ pub(crate) struct ParsedCall {
     server_contexts: Vec<(base::ModelName, Tokens)>,
     /// The models whose replicas were seen to have the client's API.
     detected_apis: Vec<base::ModelName>,
+    flex_providers: Vec<base::Name>,
     /// Set if one model can be sent `previous_response_id` instead of the history.
     continuation: Option<Box<Continuation>>,
     /// Features that the call uses but that are disabled.
@@ -227,6 +229,7 @@ impl ParsedCall {
             refinement: None,
             server_contexts: Vec::new(),
             detected_apis: Vec::new(),
+            flex_providers: Vec::new(),
             continuation: None,
             disabled_features: BTreeSet::new(),
             native_responses: false,
@@ -435,7 +438,7 @@ impl ParsedCall {
                 && (facts.images == 0 || model.image_tokens.is_some()),
             cap: priced.cap(self.scanned.cap, model).or(image_output),
             is_compaction: self.is_compaction(),
-            extras: self.with_converted_search(priced.extras(model, is_passthrough), model),
+            extras: self.extras_at(model, is_passthrough),
             choices: if self.disabled_features.contains(&CallFeature::Choices) {
                 1
             } else {
@@ -549,6 +552,7 @@ pub(crate) fn outbound(
     });
     let principal = caller.principal();
     let batching = model.policy.inference.batching;
+    let line = arrival.origin.batch();
     let head = CallHead {
         request: arrival.request,
         attempt: number,
@@ -576,7 +580,7 @@ pub(crate) fn outbound(
         prompt: prompt.into(),
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
         is_compaction: call.is_compaction().into(),
-        batch_line: base::Since::default(),
+        batch_line: line.map(|line| call.note_tier(line, BoundedModel { model, bound })).into(),
         wildcard_match: attempt.candidate.name_in_pool().map(str::to_owned).into(),
         retries: base::Since::default(),
         batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),

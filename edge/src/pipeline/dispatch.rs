@@ -72,6 +72,11 @@ pub(crate) struct Dispatcher {
     relay_failures: relays::RelayFailures,
 }
 
+/// Whether the call is a line that returns to its batch after a failure with `code`.
+pub(crate) fn is_deferred(state: &CallState, code: Code) -> bool {
+    state.view().and_then(|open| open.arrival.origin.batch()).is_some_and(|line| line.defers_on(code))
+}
+
 impl Dispatcher {
     pub(crate) fn new(
         node: &NodeContext,
@@ -253,10 +258,12 @@ impl Dispatcher {
             head,
             route.score_context(),
         ));
-        let scored_attempt = (!route.is_pinned())
+        // A batch provokes refusals and may use a slow tier, which say nothing of what other calls would get.
+        let is_typical = !route.is_pinned() && head.batch_line.is_none();
+        let scored_attempt = is_typical
             .then(|| self.router.scores.begin(&planned.attempt.candidate, head, route.score_context()))
             .flatten();
-        let observed = (route.has_choice() && !route.is_pinned())
+        let observed = (route.has_choice() && is_typical)
             .then(|| self.router.standings.begin(&planned.attempt.candidate, call, head));
         let tenant = head.tenant.clone();
         let wait = self.begin_wait((&planned.attempt, bound), head, call, route);

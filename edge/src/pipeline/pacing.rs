@@ -54,7 +54,7 @@ impl RequestPacer {
         &self,
         CallRequest { arrival, caller, .. }: &CallRequest,
     ) -> Result<(), Rejection> {
-        if !matches!(arrival.origin, CallOrigin::Client | CallOrigin::Endpoint) {
+        if !matches!(arrival.origin, CallOrigin::Client | CallOrigin::Endpoint | CallOrigin::Batch(_)) {
             return Ok(());
         }
         let principal = caller.principal();

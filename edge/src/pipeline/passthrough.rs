@@ -11,6 +11,7 @@ use bytes::Bytes;
 use dialect::ClientApi;
 use edge_core::plan::{ModelRole, TargetAttempt};
 use egress::UpstreamResponse;
+use egress::call::passthrough::is_request_header;
 use http::Method;
 use wire::call::{CallHead, CallPurpose, KeyChoice, RequestLine};
 use wire::catalog::{Model, Operation};
@@ -186,7 +187,9 @@ async fn dispatch(
         weight: principal.weight,
         residency: open.caller.residency().clone(),
     };
-    let headers = egress::call::headers::for_upstream(&arrival.headers);
+    let mut headers = egress::call::headers::for_upstream(&arrival.headers);
+    let of_route = arrival.headers.iter().filter(|(name, _value)| is_request_header(name.as_str()));
+    headers.extend(of_route.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())));
     let overrides = arrival.overrides.clone();
     let started = arrival.started;
     let runs_once = line.method != "GET";

@@ -18,6 +18,7 @@ use std::time::Duration;
 use base::{Code, Mono, Usage};
 use bytes::Bytes;
 use dialect::gemini::ResponseFraming;
+use dialect::openai::responses::StreamPosition;
 use dialect::{ClientApi, ClientFormat, TranslationError, estimated};
 use egress::{CallProgress, UpstreamBody};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
@@ -295,6 +296,8 @@ struct ResponseRelay {
     last_activity: Mono,
     /// Whether the client has received an event with an id of the upstream.
     has_sent_id: bool,
+    /// Set for a stream of the Responses API.
+    position: Option<Box<StreamPosition>>,
 }
 
 impl ResponseRelay {
@@ -320,6 +323,7 @@ impl ResponseRelay {
             closing,
             last_activity: now,
             has_sent_id: false,
+            position: (form.api == ClientApi::Responses).then(Box::default),
         })
     }
 
@@ -402,8 +406,7 @@ impl ResponseRelay {
             Outcome::Complete => None,
             Outcome::Cut if base::mutant!(CutAsFinished) => None,
             Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => {
-                let [events, last] =
-                    self.last_events(rest, &Rejection::truncated(tail.code.unwrap_or(Code::UpstreamCut)));
+                let [events, last] = self.last_events(rest, &Rejection::of_cut(&tail));
                 rest = events;
                 Some(last)
             }
@@ -430,6 +433,7 @@ impl ResponseRelay {
             Some(translator) => translator.push(events)?,
         };
         self.has_sent_id = self.has_sent_id || sse::has_id(&events);
+        self.position.iter_mut().for_each(|position| position.advance(&events));
         Ok(match &mut self.continuer {
             None => events,
             Some(continuer) => continuer.mark(events),
@@ -471,13 +475,13 @@ impl ResponseRelay {
 
     /// The error event that ends a failed stream.
     fn error_event(&mut self, rejection: &Rejection) -> Bytes {
-        if let Some(event) = self.guard.as_mut().and_then(|guard| guard.fail(rejection)) {
-            return event;
-        }
-        match self.translator.as_mut().filter(|translator| translator.converts) {
-            None => rejection.event(self.form),
-            Some(translator) => translator.fail(rejection.code(), rejection.message()),
-        }
+        let of_guard = self.guard.as_mut().and_then(|guard| guard.fail(rejection));
+        let event = match (of_guard, self.translator.as_mut().filter(|translator| translator.converts)) {
+            (Some(event), _) => event,
+            (None, None) => rejection.event(self.form),
+            (None, Some(translator)) => return translator.fail(rejection.code(), rejection.message()),
+        };
+        self.position.as_ref().map(|position| position.continue_with(&event)).unwrap_or(event)
     }
 
     /// The translator's remaining output for a complete stream, and the final outcome.

@@ -14,6 +14,15 @@ impl Rejection {
     pub(crate) fn truncated(code: Code) -> Self {
         Self::new(code, cut_message(code))
     }
+
+    /// As [`Self::truncated`], with the upstream's reason if the client may see it.
+    pub(crate) fn of_cut(tail: &wire::call::CallTail) -> Self {
+        let code = tail.code.unwrap_or(Code::UpstreamCut);
+        tail.reason
+            .0
+            .as_deref()
+            .map_or_else(|| Self::truncated(code), |reason| Self::new(code, reason.to_owned()))
+    }
 }
 
 /// The message for a truncated stream.

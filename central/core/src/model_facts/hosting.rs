@@ -1,7 +1,5 @@
 //! Tells hosted models from those on one's own servers, which cost nothing.
 
-use std::net::IpAddr;
-
 use wire::catalog::policy::listing::has_cloud_tag;
 
 /// Whether only hosted services have a model of this name, so that any other server of it is a proxy.
@@ -16,22 +14,4 @@ pub fn is_hosted_only(model: &str) -> bool {
         || (is_of("openai") && !has(&["oss"]))
         || (is_of("mistral") && has(&["-latest", "-medium", "-embed"]))
         || (is_of("dashscope") && name.starts_with("qw") && has(&["-plus", "-max", "-turbo", "-flash"]))
-}
-
-/// Whether a host name in lower case, or an address, belongs to a private network.
-#[must_use]
-pub fn is_private_host(host: &str) -> bool {
-    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
-        Ok(IpAddr::V4(ip)) => {
-            ip.is_private()
-                || ip.is_loopback()
-                || ip.is_unspecified()
-                || matches!(ip.octets(), [100, 64..128, ..])
-        }
-        Ok(IpAddr::V6(ip)) => ip.is_loopback() || ip.is_unique_local(),
-        Err(_name) => {
-            let ends = [".local", ".localhost", ".internal", ".lan", ".svc", ".home.arpa", ".ts.net"];
-            !host.contains('.') || ends.iter().any(|end| host.ends_with(*end))
-        }
-    }
 }

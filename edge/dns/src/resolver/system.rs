@@ -24,7 +24,7 @@ impl ResolverConfig {
         Self::parse(&read(host, "/etc/resolv.conf").await, read(host, "/etc/hosts").await, host.environment())
     }
 
-    fn parse(resolv_conf: &str, hosts: String, environment: &Environment) -> Result<Self, String> {
+    pub(super) fn parse(resolv_conf: &str, hosts: String, environment: &Environment) -> Result<Self, String> {
         let mut config = Self { servers: Vec::new(), search: Vec::new(), ndots: 1, hosts };
         let overrides = [("search", "LOCALDOMAIN"), ("options", "RES_OPTIONS")]
             .map(|(keyword, variable)| Some(format!("{keyword} {}", environment.get(variable)?)));

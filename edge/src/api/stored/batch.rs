@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Code, KeyHash, RequestId};
+use base::{Code, KeyHash, RequestId, ServiceTier};
 use bytes::Bytes;
 use dialect::canon::{ConversionError, ObjectReader};
 use dialect::{ClientApi, ClientFormat};
@@ -47,6 +47,9 @@ pub(crate) struct BatchRequest {
     #[serde(rename = "kept_s")]
     pub(super) retention_s: u64,
     metadata: Option<Map<String, Value>>,
+    /// `None` leaves the tier to each provider's settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) service_tier: Option<ServiceTier>,
 }
 
 /// The stored state of one batch.
@@ -140,10 +143,18 @@ impl BatchRequest {
         if metadata.iter().flat_map(Map::values).any(|note| !note.is_string()) {
             return Err(ConversionError::new("metadata", "must hold strings only"));
         }
+        let service_tier = match fields.string("service_tier")?.as_deref() {
+            None | Some("auto") => None,
+            Some("flex") => Some(ServiceTier::Flex),
+            Some("default") => Some(ServiceTier::Standard),
+            Some(_other) => {
+                return Err(ConversionError::new("service_tier", "must be flex, default or auto"));
+            }
+        };
         if let Some(unknown) = fields.into_remaining().keys().next() {
             return Err(ConversionError::new(unknown, "is not a field of a batch; remove it"));
         }
-        let order = Self { input_file_id, endpoint, hours, retention_s, metadata };
+        let order = Self { input_file_id, endpoint, hours, retention_s, metadata, service_tier };
         order.call_target().map(|_known| order).ok_or_else(|| {
             ConversionError::new(
                 "endpoint",

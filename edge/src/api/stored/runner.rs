@@ -4,10 +4,13 @@
 //! No call is executed twice. A call is durably marked open before it is made, and its result is durable before the
 //! mark is cleared. A call that a new runner finds open is reported as failed.
 
+mod tier;
+mod window;
+
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::{Code, Mono, RequestId};
@@ -25,12 +28,15 @@ use super::store::{BatchChange, ObjectStore, StoredEntry, StoredObject};
 use super::{StoredObjects, files, leases, submitter};
 use crate::api::EndpointRequest;
 use crate::ingress::ConnectionInfo;
+use crate::pipeline::arrival::origin::{BatchCall, CallOrigin};
 use crate::pipeline::services::Edge;
 use crate::pipeline::upload::temp_file::StoredBytes;
 use crate::rejection::Rejection;
+use tier::TierChoice;
+use window::{BASE_LINES, LineWindow};
 
-/// Concurrent calls per batch. The limit halves after each rejection and grows by one after each response.
-const MAX_CONCURRENCY: usize = 8;
+/// Some stores allow one write of a key each second.
+const BUCKET_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// No new line is started while this many are deferred.
 const MAX_DEFERRED: usize = 64;
@@ -69,13 +75,24 @@ struct BatchRunner<'a> {
     unreachable_tries: BTreeMap<u64, u8>,
     /// The offset from which deferred lines are retried next.
     deferred_cursor: u64,
-    concurrency: usize,
+    window: LineWindow,
+    tier: TierChoice,
+    /// Results are collected until this time, so that one commit covers many.
+    next_commit: Mono,
     /// The end and the length of the current backoff.
     backoff: (Mono, Duration),
 }
 
-/// A line's offset, its `custom_id` and its result.
-type LineResult = (u64, String, Result<Bytes, Rejection>);
+/// The end of a line's call.
+struct LineResult {
+    /// The line's offset.
+    at: u64,
+    custom_id: String,
+    call: Arc<BatchCall>,
+    started: Mono,
+    latency: Duration,
+    answer: Result<Bytes, Rejection>,
+}
 
 /// Runs a batch until it finishes or the node drains. A drain waits for its open calls. A batch that is on its way from
 /// the disk to the bucket is not run.
@@ -209,6 +226,8 @@ pub(super) async fn run(
     let results = [ResultWriter::open(store, successes).await?, ResultWriter::open(store, failures).await?];
     let endpoint = batch_endpoint(objects, &batch);
     let backoff = (Mono::ZERO, Duration::ZERO);
+    let lifetime = entry.created_at..batch.expires_at(&entry);
+    let tier = TierChoice::new(batch.order.service_tier, lifetime, |at| is_batch_hour(objects, at));
     BatchRunner {
         store,
         endpoint,
@@ -221,7 +240,9 @@ pub(super) async fn run(
         progress,
         unreachable_tries: BTreeMap::new(),
         deferred_cursor: 0,
-        concurrency: 1,
+        window: LineWindow::default(),
+        tier,
+        next_commit: Mono::ZERO,
         backoff,
     }
     .run()
@@ -248,33 +269,35 @@ impl BatchRunner<'_> {
                 && self.may_begin()
                 && let Some((at, line)) = self.take_line().await?
             {
-                due.push((
-                    at,
-                    *self.progress.open.entry(at).or_insert_with(|| self.endpoint.next_request_id()),
-                    line,
-                ));
+                let request =
+                    *self.progress.open.entry(at).or_insert_with(|| self.endpoint.next_request_id());
+                self.window.on_body(line.body.get().len());
+                due.push((at, request, line, self.terms()));
             }
             Box::pin(self.commit()).await?;
-            calls.extend(
-                due.into_iter().map(|one| edge.host.spawn("batch-call", self.execute(one)).abort_on_drop()),
-            );
+            for (at, request, line, call) in due {
+                calls.push(
+                    edge.host.spawn("batch-call", self.execute(at, request, line, call)).abort_on_drop(),
+                );
+            }
+            let idle = POLL_INTERVAL.max(self.next_commit.since(edge.host.now()));
             let next = tokio::select! {
                 biased;
                 () = drained.requested() => return Ok(()),
                 next = calls.next() => next,
+                () = edge.host.sleep(idle) => continue,
             };
             match (next, final_status) {
                 (mut ready @ Some(_), _) => {
-                    // One commit covers all results that are there.
+                    let wait = self.next_commit.since(edge.host.now());
+                    let _is_drained = edge.host.timeout(wait, drained.requested()).await.is_ok();
                     while let Some(result) = ready {
                         self.record_result(result.map_err(|_gone| io::ErrorKind::Interrupted)?).await?;
                         ready = calls.next().now_or_never().flatten();
                     }
                 }
                 (None, Some(status)) => return Box::pin(self.finish(status)).await,
-                (None, None)
-                    if edge.host.timeout(POLL_INTERVAL, edge.node.draining.requested()).await.is_ok() =>
-                {
+                (None, None) if edge.host.timeout(idle, edge.node.draining.requested()).await.is_ok() => {
                     return Ok(());
                 }
                 (None, None) => {}
@@ -301,12 +324,11 @@ impl BatchRunner<'_> {
     fn may_begin(&self) -> bool {
         let edge = &self.endpoint.edge;
         let config = &self.endpoint.objects.config;
-        let hour = self.store.now() / 3_600 % 24;
-        self.progress.open.len() < self.concurrency
+        self.progress.open.len() < self.window.limit(self.running_batches())
             && edge.host.now() >= self.backoff.0
             && !edge.node.draining.is_requested()
             && edge.snapshots.has_tenant(&self.entry.owner.tenant)
-            && config.batch_hours.as_ref().is_none_or(|hours| hours.iter().any(|one| u64::from(*one) == hour))
+            && is_batch_hour(&self.endpoint.objects, self.store.now())
             && self.store.check_quota(&self.entry.owner.tenant, config).is_ok()
     }
 
@@ -339,26 +361,55 @@ impl BatchRunner<'_> {
         Ok(found.flatten())
     }
 
+    fn running_batches(&self) -> usize {
+        self.endpoint.objects.running.lock().len()
+    }
+
+    /// The terms of the line that was opened last.
+    fn terms(&self) -> Arc<BatchCall> {
+        Arc::new(BatchCall {
+            user: submitter::user(&self.batch.attribution),
+            tier: self.tier.at(self.store.now()),
+            without_flex: Arc::clone(&self.tier.without_flex),
+            is_surplus: self.progress.open.len() > BASE_LINES,
+            flex_model: OnceLock::new(),
+        })
+    }
+
     fn execute(
         &self,
-        (at, request, line): (u64, RequestId, BatchLine),
+        at: u64,
+        request: RequestId,
+        line: BatchLine,
+        call: Arc<BatchCall>,
     ) -> impl Future<Output = LineResult> + use<> {
-        let calling = self.endpoint.call(
+        let calling = self.endpoint.call_from(
+            CallOrigin::Batch(Arc::clone(&call)),
             request,
             self.batch.order.call_target().unwrap_or_default(),
             line.body.get().to_owned().into(),
         );
         let memory = self.endpoint.edge.dispatcher.response_memory().clone();
         let custom_id = line.custom_id;
-        async move { (at, custom_id, async { Ok(calling.await?.into_body().read_to_end(&memory).await?) }.await) }
+        let host = self.endpoint.edge.host.clone();
+        let started = host.now();
+        async move {
+            let answer = async { Ok(calling.await?.into_body().read_to_end(&memory).await?) }.await;
+            LineResult { at, custom_id, call, started, latency: host.now().since(started), answer }
+        }
     }
 
-    async fn record_result(&mut self, (at, custom_id, answer): LineResult) -> io::Result<()> {
+    async fn record_result(&mut self, result: LineResult) -> io::Result<()> {
+        let LineResult { at, custom_id, call, started, latency, answer } = result;
         let request = self.progress.open.remove(&at).unwrap_or_default();
         let (status, body) = match answer {
             Ok(body) => (200, body),
+            Err(rejection) if rejection.allows_retry() && self.tier.note_rejection(&call, &rejection) => {
+                self.progress.deferred.insert(at);
+                return Ok(());
+            }
             Err(rejection) if rejection.allows_retry() && self.is_transient(at, rejection.code()) => {
-                self.defer(at, rejection.retry_delay());
+                self.defer(at, started, &rejection);
                 return Ok(());
             }
             Err(rejection) => (
@@ -372,7 +423,14 @@ impl BatchRunner<'_> {
             ),
         };
         self.unreachable_tries.remove(&at);
-        (self.concurrency, self.backoff.1) = (MAX_CONCURRENCY.min(self.concurrency + 1), Duration::ZERO);
+        self.backoff.1 = Duration::ZERO;
+        self.window.on_body(body.len());
+        if status >= 500 {
+            self.window.on_refusal();
+        } else {
+            let batches = self.running_batches();
+            self.window.on_response((status == 200).then_some(latency), batches);
+        }
         let writing = self
             .store
             .host
@@ -392,16 +450,21 @@ impl BatchRunner<'_> {
         matches!(code.status(), 402 | 429 | 503)
     }
 
-    /// Backs off only if no other call of the batch is open, since those may have caused the rejection.
-    fn defer(&mut self, at: u64, retry_after: Option<Duration>) {
+    /// Pauses as long as an upstream asks. Backs off only if no other call of the batch is open, since those may have caused
+    /// the rejection.
+    fn defer(&mut self, at: u64, started: Mono, rejection: &Rejection) {
+        let now = self.endpoint.edge.host.now();
+        let retry_after = rejection.retry_delay().unwrap_or_default().min(MAX_BACKOFF);
         self.progress.deferred.insert(at);
-        self.concurrency = (self.concurrency / 2).max(1);
+        self.window.on_refusal();
+        if rejection.code() == Code::UpstreamRateLimited || rejection.code().status() >= 500 {
+            self.window.on_overload(started, now);
+        }
         if self.progress.open.is_empty() {
             let backoff = (self.backoff.1 * 2).clamp(POLL_INTERVAL, MAX_BACKOFF);
-            self.backoff = (
-                self.endpoint.edge.host.now() + retry_after.unwrap_or_default().clamp(backoff, MAX_BACKOFF),
-                backoff,
-            );
+            self.backoff = (now + retry_after.max(backoff), backoff);
+        } else if rejection.code() == Code::UpstreamRateLimited {
+            self.backoff.0 = self.backoff.0.max(now + retry_after);
         }
     }
 
@@ -426,6 +489,11 @@ impl BatchRunner<'_> {
             results::flush(self.store, &self.entry.owner.tenant, file, false).await?;
         }
         self.batch.progress.clone_from(&self.progress);
+        // A commit lists every open line, so its cost grows with their number.
+        let edge = &self.endpoint.edge;
+        let on_disk = Duration::from_micros(250 * self.progress.open.len() as u64);
+        self.next_commit =
+            edge.host.now() + if edge.responses.bucket.is_some() { BUCKET_COMMIT_INTERVAL } else { on_disk };
         Ok(())
     }
 
@@ -470,10 +538,17 @@ impl BatchRunner<'_> {
     }
 }
 
+/// Whether `batch_hours` allows calls at this Unix time.
+fn is_batch_hour(objects: &StoredObjects, at: u64) -> bool {
+    let hour = at / 3_600 % 24;
+    objects.config.batch_hours.as_ref().is_none_or(|hours| hours.iter().any(|one| u64::from(*one) == hour))
+}
+
 fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointRequest {
     let (head, location) = submitter::restore(&batch.order.endpoint, &batch.attribution);
     let connection = Arc::new(ConnectionInfo {
         http: "batch",
+        is_tls: false,
         alt_svc: None,
         metrics: false,
         connections: Gauge::default(),

@@ -170,6 +170,7 @@ impl<'a> ModelCaller<'a> {
         };
         let connection = Arc::new(ConnectionInfo {
             http: "verify",
+            is_tls: false,
             alt_svc: None,
             metrics: false,
             connections: Gauge::default(),

@@ -1,8 +1,9 @@
 //! Who makes a call: a client, or the edge itself for one of its features.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use base::{BudgetId, RequestId};
+use base::{BudgetId, Code, RequestId, ServiceTier, UserHash};
 use edge_core::plan::TargetAttempt;
 use wire::catalog::Timeouts;
 use wire::explain::AccountBalance;
@@ -11,13 +12,15 @@ use crate::identity::Caller;
 use crate::pipeline::arrival::tap::CallTap;
 use crate::pipeline::route_trace::RouteTrace;
 
-/// The maker of a call. No header or key leads to any but the first two.
+/// The maker of a call. No header or key leads to any but the first three.
 #[derive(Debug)]
 pub(crate) enum CallOrigin {
     /// A client that receives the response's headers.
     Client,
-    /// An endpoint that passes only the body on to its client, such as a WebSocket or a batch.
+    /// An endpoint that passes only the body on to its client, such as a WebSocket.
     Endpoint,
+    /// A line of a batch.
+    Batch(Arc<BatchCall>),
     /// Model verification.
     Verification(Arc<CallTap>),
     /// A guardrail that calls its moderation model as this caller.
@@ -26,6 +29,21 @@ pub(crate) enum CallOrigin {
     Shadow(RequestId),
     /// `portolan routes test`. The call must change no counter, assignment or metric.
     DryRun(Arc<DryRun>),
+}
+
+/// The terms on which a batch runs one line.
+#[derive(Debug)]
+pub(crate) struct BatchCall {
+    /// The end user who created the batch.
+    pub(crate) user: Option<UserHash>,
+    /// `None` leaves the choice to each provider's `flex_batches`.
+    pub(crate) tier: Option<ServiceTier>,
+    /// The requested models that have rejected the `flex` tier.
+    pub(crate) without_flex: Arc<BTreeSet<String>>,
+    /// Whether the batch has so many open lines that it may itself be what fills an upstream or a budget.
+    pub(crate) is_surplus: bool,
+    /// The requested model, once the gateway has chosen `flex` for an attempt.
+    pub(crate) flex_model: OnceLock<String>,
 }
 
 /// The inputs and results of a call that is only explained.
@@ -46,14 +64,29 @@ impl CallOrigin {
         match self {
             Self::Verification(tap) => Some(&tap.caller),
             Self::Guardrail(caller) => Some(caller),
-            Self::Client | Self::Endpoint | Self::Shadow(_) | Self::DryRun(_) => None,
+            Self::Client | Self::Endpoint | Self::Batch(_) | Self::Shadow(_) | Self::DryRun(_) => None,
         }
+    }
+
+    pub(crate) fn batch(&self) -> Option<&BatchCall> {
+        if let Self::Batch(line) = self { Some(line) } else { None }
     }
 
     /// Central's figures for `account`, which only a dry run has.
     pub(crate) fn central_balance(&self, account: BudgetId) -> Option<&AccountBalance> {
         let Self::DryRun(dry_run) = self else { return None };
         dry_run.balances.iter().find(|balance| balance.account == account)
+    }
+}
+
+impl BatchCall {
+    /// Whether the line returns to its batch after this failure, instead of queueing or trying another model.
+    pub(crate) fn defers_on(&self, code: Code) -> bool {
+        (self.is_surplus || self.flex_model.get().is_some())
+            && matches!(
+                code,
+                Code::RateLimited | Code::UpstreamRateLimited | Code::ModelOverloaded | Code::QueueFull
+            )
     }
 }
 

@@ -112,6 +112,16 @@ impl CacheSlot {
         }
     }
 
+    /// Excludes a substitute's response, which would still be served when the requested model is back.
+    pub(crate) fn check_model(&self, route: &CallRoute, open: &OpenCall) {
+        let last = open.attempts.last.as_ref();
+        if !self.terms.ttl.is_zero()
+            && last.is_some_and(|(attempt, _bound)| route.is_substitute(&attempt.candidate))
+        {
+            self.mark_degraded();
+        }
+    }
+
     /// Excludes the response from the cache and from sharing.
     pub(crate) fn mark_degraded(&self) {
         self.is_storable.store(false, Ordering::Relaxed);

@@ -132,11 +132,6 @@ impl ParsedCall {
         Ok(written)
     }
 
-    /// Whether the call's bound has the `flex` tier although neither its body nor the model's settings name one.
-    pub(crate) fn adds_flex(&self, BoundedModel { model, bound }: BoundedModel<'_>) -> bool {
-        bound.extras.service_tier == Some(base::ServiceTier::Flex) && self.priced().allows_flex(model)
-    }
-
     /// Whether fitting depends on disabled features, on default parameters, or on the cap that limits a reasoning budget.
     fn patch_affects_fitting(&self, BoundedModel { model, bound }: BoundedModel<'_>) -> bool {
         !self.disabled_features.is_empty()

@@ -66,6 +66,10 @@ impl Dispatcher {
         accounts::demote_keys(&planned.attempt, &failed, route, state);
         // The error body is in the target's API, which the client would not understand.
         failed.failure.body.take_if(|_| is_translated);
+        if super::is_deferred(state, failed.failure.code) {
+            last.update(failed.failure, &planned.attempt.candidate, false);
+            return None;
+        }
         let tried = exclude_culprit(route, &planned.attempt, &failed, tries);
         full.take_if(|full| route.bound(&full.attempt.candidate).is_none());
         let is_free = planned.attempt.path == UpstreamPath::Direct && failed.tail.hops.is_empty();

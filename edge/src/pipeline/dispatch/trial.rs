@@ -22,6 +22,9 @@ impl Dispatcher {
         call: &ParsedCall,
         route: &CallRoute,
     ) -> Option<AttemptWait<'_>> {
+        if head.batch_line.0 == Some(base::ServiceTier::Flex) {
+            return None;
+        }
         let is_inference = head.passthrough().is_none() && !head.is_verification();
         let has_failover = route.has_other_target(&attempt.candidate);
         let silences = if has_failover { &self.regions.silences } else { &self.regions.sole_silences };

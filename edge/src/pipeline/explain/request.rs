@@ -109,6 +109,7 @@ fn connection(country: Option<&str>) -> Result<ConnectionInfo, String> {
     };
     Ok(ConnectionInfo {
         http: "1.1",
+        is_tls: false,
         alt_svc: None,
         metrics: false,
         connections: Gauge::default(),

@@ -137,7 +137,7 @@ impl ResponseGuard {
         }
         let tail = rest.tail();
         let whole = (tail.outcome == Outcome::Complete).then(|| all.finish());
-        (whole.ok_or_else(|| Rejection::truncated(tail.code.unwrap_or(Code::UpstreamCut))), tail)
+        (whole.ok_or_else(|| Rejection::of_cut(&tail)), tail)
     }
 }
 

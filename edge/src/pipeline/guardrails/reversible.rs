@@ -16,6 +16,7 @@ use http::header::CONTENT_LENGTH;
 use json::IndexedJson;
 use runtime::Lock;
 use telemetry::record::GuardrailStage::Request;
+use wire::catalog::Model;
 
 use super::{CallPolicy, response, results};
 use crate::ingress::event_stream::is_event_stream;
@@ -102,8 +103,30 @@ impl CallPolicy {
 
     /// Returns a whole response with the request's values, or `None` if it has no placeholder.
     pub(crate) async fn restore_body(&self, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        self.restore(BodyKind::Response(self.origin.operation), body).await
+    }
+
+    /// Restores the values in the `masked` input of a tool at an MCP `server`, which would act on a placeholder.
+    ///
+    /// # Errors
+    /// `guardrail_blocked` if there is a placeholder, and the server is outside the operator's network.
+    pub(crate) async fn restore_for_tool(&self, server: &str, masked: Bytes) -> Result<Bytes, Rejection> {
+        match self.restore(BodyKind::Request(self.origin.operation), &masked).await? {
+            None => Ok(masked),
+            Some(restored) if self.caller.snapshot().catalog().models.get(server).is_some_and(is_private) => {
+                Ok(restored)
+            }
+            Some(_restored) => Err(Rejection::new(
+                Code::GuardrailBlocked,
+                format!(
+                    "The input has a value that a guardrail keeps from outside services such as {server}. Call the tool without it."
+                ),
+            )),
+        }
+    }
+
+    async fn restore(&self, kind: BodyKind, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
         let Some(placeholders) = self.placeholders.get().cloned() else { return Ok(None) };
-        let kind = BodyKind::Response(self.origin.operation);
         let body = body.clone();
         match self.compute(body.len(), move || content::restore_body(kind, &body, &placeholders)).await? {
             Ok(restored) => restored.map(|restored| self.hold(restored)).transpose(),
@@ -134,6 +157,15 @@ impl CallPolicy {
         let restored = self.restore_body(&whole).await.map_err(billed)?.unwrap_or(whole);
         Ok(Response::from_parts(head, ResponseBody::buffered(restored)))
     }
+}
+
+/// Whether a server has only replicas at private hosts.
+fn is_private(server: &Model) -> bool {
+    let has_private_host = |url: &str| {
+        url.parse::<http::Uri>()
+            .is_ok_and(|uri| uri.host().is_some_and(|host| base::is_private_host(&host.to_ascii_lowercase())))
+    };
+    server.provider.is_none() && server.replicas.iter().all(|replica| has_private_host(&replica.url))
 }
 
 async fn restore_events(

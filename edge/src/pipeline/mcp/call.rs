@@ -85,7 +85,11 @@ impl RunningCall {
         route: &mut CallRoute,
         user: SessionUser,
     ) -> McpResult<ServerAnswer> {
-        let masked = self.guard.check_input(body).await?;
+        let masked = if self.kind == McpCallKind::ToolCall {
+            self.guard.check_tool_input(self.link.server.as_str(), body).await?
+        } else {
+            self.guard.check_input(body).await?
+        };
         let mut forward = forward;
         let mut may_reopen = true;
         let mut lost = Vec::new();

@@ -19,6 +19,18 @@ impl MessageGuard {
         self.check(BodyKind::Request(Operation::Mcp), message).await
     }
 
+    /// Checks a message on which a tool of `server` acts.
+    pub(super) async fn check_tool_input(
+        &self,
+        server: &str,
+        message: &Bytes,
+    ) -> Result<Option<Bytes>, Rejection> {
+        let Some((masked, policy)) = self.check_input(message).await?.zip(self.0.as_ref()) else {
+            return Ok(None);
+        };
+        Box::pin(policy.restore_for_tool(server, masked)).await.map(Some)
+    }
+
     /// Checks a server's message, and restores the request's values in it.
     pub(super) async fn check_output(&self, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
         let checked = self.check(BodyKind::Response(Operation::Mcp), message).await?;

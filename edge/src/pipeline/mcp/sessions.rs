@@ -67,7 +67,7 @@ impl McpRequest<'_> {
         let guard = self.guard("");
         let mut sending = Vec::new();
         for (server, mut request) in requests {
-            if let Some(masked) = guard.check_input(&request.body.to_bytes()).await? {
+            if let Some(masked) = guard.check_tool_input(server.as_str(), &request.body.to_bytes()).await? {
                 request.body = masked.into();
             }
             let task = self.link(&server).notify(request).ok_or_else(|| {

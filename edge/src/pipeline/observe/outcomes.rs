@@ -14,6 +14,10 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
     if matches!(summary.end, CallEnd::Replayed) || summary.arrival.shadow_of().is_some() {
         return;
     }
+    // A batch looks for the upstream's limit, and repeats the lines that find it.
+    if summary.arrival.origin.batch().zip(summary.code()).is_some_and(|(line, code)| line.defers_on(code)) {
+        return;
+    }
     let mut counter = reporter.regions.outcomes.lock();
     let mut count = |subject, failure| counter.count(subject, summary.arrival.request, failure);
     let mut last = None;

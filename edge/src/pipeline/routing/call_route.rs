@@ -395,7 +395,7 @@ impl CallRoute {
     /// none.
     pub(crate) fn announce(&self, served: &ModelCandidate, routes: &RouteTable, headers: &mut HeaderMap) {
         let name = self.resolved_route.name();
-        let is_substitute = self.resolved_route.is_substitute(self.resolved_route.original_of(served));
+        let is_substitute = self.is_substitute(served);
         if is_substitute || name.is_pattern() {
             set_header(headers, headers::MODEL, served.served_name().as_str());
         }
@@ -411,6 +411,10 @@ impl CallRoute {
         if let Some(requested) = requested {
             add_deprecation(requested.model.policy.lifecycle, self.at, headers);
         }
+    }
+
+    pub(crate) fn is_substitute(&self, model: &ModelCandidate) -> bool {
+        self.resolved_route.is_substitute(self.resolved_route.original_of(model))
     }
 }
 

@@ -45,7 +45,7 @@ impl FactSource {
         // An adapter must not be a free way to a base that has a price.
         let base = model.policy.lora.as_ref().and_then(|lora| catalog.models.get(&lora.base));
         let has_paid_base = base.and_then(|base| base.price.as_ref()).is_some_and(|price| *price != free());
-        let is_local = hosts.iter().all(|host| model_facts::is_private_host(host))
+        let is_local = hosts.iter().all(|host| base::is_private_host(host))
             && !model_facts::is_hosted_only(model.upstream_name());
         let is_ollama_cloud =
             has_cloud_tag(model.upstream_name()) || hosts.iter().any(|host| host.ends_with("ollama.com"));
