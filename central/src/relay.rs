@@ -14,7 +14,7 @@ use egress::Egress;
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock};
 use tokio::sync::watch;
-use wire::catalog::Provider;
+use wire::catalog::{Dialect, Provider};
 
 use crate::consensus::Consensus;
 use crate::identities::issuer_key_id;
@@ -95,7 +95,16 @@ impl ProviderRelay {
                     || model.serving.cache_salt.0 == Some(true)
                     || model.profile.traits.engine().is_some()
             }) || catalog.providers.values().any(|provider| provider.profile.traits.engine().is_some());
-        if may_salt || masks_reversibly || catalog.models.values().any(|model| model.policy.mcp.is_some()) {
+        // An edge encrypts the requests of the background responses that it suspends.
+        let may_suspend = catalog
+            .models
+            .values()
+            .any(|model| model.dialect == Dialect::Responses || model.through(Dialect::Responses).is_some());
+        if may_salt
+            || may_suspend
+            || masks_reversibly
+            || catalog.models.values().any(|model| model.policy.mcp.is_some())
+        {
             issued.add_mcp_secrets(secrets);
         }
         self.shared.issued.send_replace(issued);

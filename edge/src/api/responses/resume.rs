@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Backoff, RequestId, TenantId, UserHash, WallMs};
+use base::{Backoff, RequestId, TenantId, WallMs};
 use bytes::Bytes;
 use dialect::{ClientApi, ClientFormat};
 use prometheus_client::metrics::gauge::Gauge;
@@ -171,7 +171,7 @@ impl Candidate {
         };
         let mut arrival = edge.arrive(head, CallOrigin::Resumption(Box::new(state.clone())))?;
         arrival.uri = parts.uri;
-        arrival.attribution.default_user(parts.extensions.get::<UserHash>().copied());
+        arrival.attribution.default_user(submitter::user(&state.fields));
         pipeline::call_boxed(edge, arrival, RequestBody::Buffered(Some(request.body.clone()))).await.map(drop)
     }
 

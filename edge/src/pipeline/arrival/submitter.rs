@@ -17,8 +17,8 @@ const QUERY: &str = ":query";
 const COUNTRY: &str = ":country";
 const USER_HASH: &str = ":user";
 
-/// The client's country, its headers that attribute usage, and the headers and query parameters that rules read. Others
-/// may hold secrets, and are not stored. The end user is hashed, unless a rule reads the name.
+/// The client's country, scenario and hashed end user, and the headers and query parameters that rules read. Others
+/// may hold secrets, and are not stored.
 pub(crate) fn describe(
     host: &Host,
     uri: &Uri,
@@ -27,7 +27,7 @@ pub(crate) fn describe(
     caller: &Caller,
 ) -> Vec<(String, Vec<u8>)> {
     let is_read = |map, key: &str| caller.rules().reads_entry(map, key);
-    let hashes_user = host.formats().supports(Feature::CheckedStorage);
+    let hashes_user = host.formats().supports(Feature::BatchUserHashes);
     let kept = sent.iter().filter(|(name, _value)| {
         name.as_str() == headers::SCENARIO
             || (name.as_str() == headers::USER && !hashes_user)
@@ -35,8 +35,6 @@ pub(crate) fn describe(
     });
     let mut fields: Vec<_> =
         kept.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
-    let user = sent.get(headers::USER).and_then(|name| headers::user_hash(name.as_bytes()));
-    fields.extend(user.map(|user| (USER_HASH.to_owned(), user.0.to_string().into_bytes())));
     let pairs = ingress::query(uri).filter(|pair| {
         let name = pair.split('=').next().unwrap_or_default().replace('+', " ");
         is_read(MapVariable::Query, &percent_decode_str(&name).decode_utf8_lossy())
@@ -46,11 +44,18 @@ pub(crate) fn describe(
     if let ClientLocation::Country(country) = location {
         fields.push((COUNTRY.to_owned(), country.as_str().into()));
     }
+    let user = sent.get(headers::USER).and_then(|name| headers::user_hash(name.as_bytes()));
+    fields.extend(user.map(|user| (USER_HASH.to_owned(), user.0.to_be_bytes().to_vec())));
     fields
 }
 
-/// The head and the location of a line's request to `path`, from the `fields` of [`describe`]. The head has the end
-/// user's [`UserHash`] as an extension.
+/// The end user among the `fields` of [`describe`].
+pub(crate) fn user(fields: &[(String, Vec<u8>)]) -> Option<UserHash> {
+    let (_name, hash) = fields.iter().find(|(name, _value)| name == USER_HASH)?;
+    Some(UserHash(u64::from_be_bytes(*hash.first_chunk()?)))
+}
+
+/// The head and the location of a line's request to `path`, from the `fields` of [`describe`].
 pub(crate) fn restore(path: &str, fields: &[(String, Vec<u8>)]) -> (Parts, ClientLocation) {
     let field = |wanted: &str| str::from_utf8(&fields.iter().find(|(name, _value)| name == wanted)?.1).ok();
     let (mut head, ()) = Request::new(()).into_parts();
@@ -61,9 +66,6 @@ pub(crate) fn restore(path: &str, fields: &[(String, Vec<u8>)]) -> (Parts, Clien
         name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value).ok())
     };
     head.headers.extend(fields.iter().filter_map(header));
-    if let Some(user) = field(USER_HASH).and_then(|hash| hash.parse().ok()) {
-        head.extensions.insert(UserHash(user));
-    }
     head.headers.insert(headers::PRIORITY, HeaderValue::from_static("batch"));
     (
         head,
