@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn a_problem_keeps_its_encoding_and_needs_level_four() {
         let condition = Condition::Problem(Only("{}".to_owned()));
-        assert_eq!(wire::codec::encode(&condition).unwrap().to_vec(), b"\xff\x04\x06\x02{}");
+        assert_eq!(wire::codec::encode(&condition).unwrap(), b"\xff\x04\x06\x02{}");
         assert!(wire::codec::encode_at(&condition, 3).is_err());
     }
 

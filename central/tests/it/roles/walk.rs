@@ -35,7 +35,7 @@ const OF_EVERY_ROLE: [&str; 3] = ["authenticated", "read_config", "read_usage"];
 const READS_WITH_A_BODY: [&str; 1] = ["/v1/route/explain"];
 
 /// The permission of each route below a path, for reads and for writes. These have no tenant filter, or issue credentials.
-const BY_PREFIX: [(&str, &str, &str); 20] = [
+const BY_PREFIX: [(&str, &str, &str); 21] = [
     ("/v1/backup", "administer", "administer"),
     ("/v1/captures", "administer", "administer"),
     ("/v1/dns", "read_mesh", "operate"),
