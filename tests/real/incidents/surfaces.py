@@ -46,11 +46,14 @@ class Surfaces:
         return self._machine.run(f"portolan {command} 2>>../commands.log || true")
 
     def lists(self) -> dict[str, list[str]]:
-        """The kinds on each surface that has an order."""
+        """The kinds on each surface that has an order. Any further complaint of `doctor` is false, and is included."""
+        doctor = json.loads(self.printed("doctor --json"))
+        listed = doctor["mesh_problems"]
+        complaints = [row["message"] for row in doctor["findings"][len(listed) :] if row["status"] != "ok"]
         return {
             "console": kinds(self.get("/v1/live")["attention"]),
             "status": kinds(json.loads(self.printed("status --json"))["problems"]),
-            "doctor": kinds(json.loads(self.printed("doctor --json"))["mesh_problems"]),
+            "doctor": kinds(listed) + complaints,
         }
 
     def gauge(self) -> list[str]:

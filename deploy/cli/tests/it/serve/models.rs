@@ -10,9 +10,9 @@ fn a_new_model_is_served_at_an_estimate_until_a_catalogue_prices_it() {
     let key = word_after(&printed, "Key: ");
     assert_eq!(send(&gateway, key, "gpt-99").0, 200);
     until(|| stderr(&site.run("usage --by model")).contains("for lack of a price or of reported usage: 1"));
-    assert!(
+    until(|| {
         String::from_utf8_lossy(&site.run("doctor").stdout).contains("openai/gpt-99 has no listed price")
-    );
+    });
 
     let write = |input: &str| {
         let entry = format!(
