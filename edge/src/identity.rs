@@ -511,6 +511,49 @@ mod tests {
     }
 
     #[test]
+    fn a_personal_key_names_its_holder_and_follows_the_terms_and_the_issuer() {
+        use wire::catalog::{Catalog, Issuer, PERSONAL_APP, issuer};
+
+        let user = UserHash::of_person(&[0xff; 32]);
+        assert_eq!(user.0 >> 62, 1, "the hash of a name has the highest bit");
+        let person = serde_json::json!({"issuer": "corp", "subject": "ann", "user": user, "email": "Ann@a.example", "lapses": 100});
+        let mut base = fixtures::catalog();
+        let key = base.keys.get_mut("k1").unwrap();
+        key.app = PERSONAL_APP.parse().unwrap();
+        key.edit_lifecycle(|lifecycle| lifecycle.person.0 = serde_json::from_value(person).unwrap());
+        let mut corp = Issuer::new("corp".parse().unwrap(), String::new());
+        corp.sign_in = Some(issuer::SignIn::default());
+        base.issuers.insert(corp.name.clone(), corp);
+        let with_terms = |paused: bool, removed: &str| {
+            let mut catalog = base.clone();
+            let mut app = catalog.apps.values().next().unwrap().clone();
+            let terms = serde_json::json!({
+                "issuer": "corp", "everyone": true, "groups": [], "claims": {}, "models": ["a/*"], "lifetime_s": 1,
+                "paused": paused, "removed": [removed],
+            });
+            app.name = PERSONAL_APP.parse().unwrap();
+            app.personal_keys.0 = serde_json::from_value(terms).unwrap();
+            catalog.apps.insert((app.tenant.clone(), app.name.clone()), app);
+            catalog
+        };
+        let snapshots = snapshots();
+        let under = |catalog: Catalog, ms: u64| {
+            snapshots.install(snapshots.load().stamp(), catalog, at(0));
+            super::identify(Ok(hash(b"sk-test")), &snapshots, at(1), || WallMs::from_millis(ms))
+        };
+
+        let caller = under(with_terms(false, "bob"), 99).unwrap();
+        assert_eq!((caller.end_user(), caller.owner().user), (Some(user), Some((user.0, user))));
+        assert_eq!(["a/x", "b"].map(|name| caller.principal().may_use_model(name)), [true, false]);
+        assert_eq!(under(with_terms(true, "bob"), 0).unwrap_err(), AuthError::Paused);
+        assert_eq!(under(with_terms(false, "ann@a.example"), 0).unwrap_err(), AuthError::Revoked);
+        assert_eq!(under(with_terms(false, "bob"), 100).unwrap_err(), AuthError::Lapsed);
+        let mut denying = with_terms(false, "bob");
+        Arc::make_mut(&mut denying.issuers.get_mut("corp").unwrap().deny).subjects.insert("ann".to_owned());
+        assert_eq!(under(denying, 0).unwrap_err(), AuthError::Revoked);
+    }
+
+    #[test]
     fn secrets_end_by_the_wall_clock_and_both_of_a_rotated_key_share_its_limits() {
         let snapshots = snapshots();
         let mut catalog = fixtures::catalog();

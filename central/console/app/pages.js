@@ -1,5 +1,5 @@
 // The pages, in the order of the navigation. Each is the default export of pages/NAME.js, loaded when it is first opened.
-import { can, isKeyHolder, isOperator } from "./lib.js";
+import { can, isKeyHolder, isOperator, me } from "./lib.js";
 
 /** @param {string} permission */
 const permits = (permission) => () => can(permission) && !isKeyHolder();
@@ -14,6 +14,7 @@ const PAGES = [
   { name: "playground", title: "Playground", group: "", visible: permits("change_config") },
   { name: "tenants", title: "Teams", group: "Access", visible: permits("read_config") },
   { name: "keys", title: "Keys", icon: "key", group: "Access", visible: permits("read_config") },
+  { name: "personal", title: "My keys", icon: "key", group: "Access", visible: () => !!me.value?.personal_tenants?.length },
   { name: "budgets", title: "Budgets", group: "Access", visible: permits("read_usage") },
   { name: "models", title: "Models", group: "Gateway", visible: permits("read_config") },
   { name: "routes", title: "Routes", group: "Gateway", visible: isOperator },

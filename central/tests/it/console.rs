@@ -2,6 +2,7 @@
 
 mod id_token;
 mod oidc;
+mod personal;
 
 use std::time::Duration;
 

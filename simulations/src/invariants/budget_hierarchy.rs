@@ -86,8 +86,9 @@ fn was_edge_lost(evidence: &Evidence, from: Mono, to: Mono) -> bool {
 /// The first span in which more was spent than the limit.
 fn exceeded(evidence: &Evidence, level: &BudgetSpec, span: Duration) -> Option<Violation> {
     let span = span.saturating_sub(span / 100);
-    let most = u128::from(level.limit) + rows(evidence, level, |row| row.overrun.0);
-    for paid in answered(evidence, level).into_values() {
+    for (user, paid) in answered(evidence, level) {
+        let limit = level.user_limits.get(&user).copied().unwrap_or(level.limit);
+        let most = u128::from(limit) + rows(evidence, level, |row| row.overrun.0);
         for (began, ..) in &paid {
             let within = paid.iter().filter(|(started, ended, _amount)| {
                 started >= began && (span > Duration::from_secs(86_400) || ended.since(*began) <= span)

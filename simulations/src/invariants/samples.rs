@@ -164,6 +164,7 @@ pub(crate) fn level() -> BudgetSpec {
         unit: scenario::BudgetUnit::Requests,
         window: "total".into(),
         limit: 100,
+        user_limits: [].into(),
         soft: false,
         overdraft: 0,
         threshold: Vec::new(),

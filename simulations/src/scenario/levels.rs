@@ -1,6 +1,7 @@
 //! Budgets in addition to the strict tenant's own, with other levels, windows and units, strict or soft. Also defines
 //! the keys and limits of a provider's account, which are budgets too.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ pub struct BudgetSpec {
     pub window: String,
     /// The most, in its unit; money in nano-dollars.
     pub limit: u64,
+    /// The callers who have another limit in a budget of each user.
+    #[serde(default)]
+    pub user_limits: BTreeMap<String, u64>,
     /// Calls go on without credit.
     #[serde(default)]
     pub soft: bool,
@@ -124,6 +128,7 @@ impl BudgetSpec {
             unit: BudgetUnit::Requests,
             window: "rolling 60s".to_owned(),
             limit,
+            user_limits: BTreeMap::new(),
             soft: false,
             overdraft: 0,
             threshold: Vec::new(),
@@ -168,6 +173,15 @@ impl BudgetSpec {
         if self.soft {
             // Writing to a string cannot fail.
             let _infallible = write!(text, ", mode: soft, overdraft: {overdraft}");
+        }
+        if !self.user_limits.is_empty() {
+            let entry = |(caller, limit): (&String, &u64)| {
+                let digest = ring::digest::digest(&ring::digest::SHA256, caller.as_bytes());
+                let limit = if self.unit == BudgetUnit::Usd { dollars(*limit) } else { limit.to_string() };
+                format!("\"{}\": {limit}", base::UserHash::of_digest(digest.as_ref()))
+            };
+            let entries: Vec<_> = self.user_limits.iter().map(entry).collect();
+            let _infallible = write!(text, ", user_limits: {{{}}}", entries.join(", "));
         }
         if !self.threshold.is_empty() {
             let steps: Vec<_> = self.threshold.iter().map(ThresholdSpec::text).collect();

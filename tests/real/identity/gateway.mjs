@@ -61,6 +61,30 @@ export async function check(name, test) {
   }
 }
 
+/**
+ * Fills in and confirms the provider's pages until `isDone`.
+ * @param {import("playwright-core").Page} page
+ * @param {string} user
+ * @param {() => unknown} isDone
+ */
+export async function approve(page, user, isDone, consoleUrl = CONSOLE) {
+  page.setDefaultTimeout(3_000);
+  const step = async () => {
+    if (await isDone()) return true;
+    if (page.url().startsWith(consoleUrl)) return false;
+    const name = page.locator("input[name=login], input#username");
+    if (await name.isVisible()) {
+      await name.fill(user);
+      await page.locator("input[type=password]").fill(`${user}-password`);
+    }
+    for (const box of await page.locator("input[type=checkbox]:enabled").all()) await box.check();
+    const button = page.getByRole("button", { name: /^\W*(Sign-in|OK|Continue|Grant access)$/, disabled: false }).first();
+    if (await button.isVisible()) await button.click();
+    await page.waitForLoadState("networkidle");
+  };
+  await until(step, { timeout: 40_000 }).catch(async (error) => assert.fail(`${page.url()} shows ${await page.innerText("body")}; ${error.cause}`));
+}
+
 export class Gateway {
   /** @param {{ env?: Record<string, string>, prefix?: string[] }} [options] `prefix` precedes each command. */
   constructor({ env = {}, prefix = [] } = {}) {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { launchBrowser } from "../../console/browser.mjs";
 import { startGlewlwyd } from "../peers/oidc/glewlwyd.mjs";
-import { CONSOLE, Gateway, check, dir, start, succeeds, until } from "./gateway.mjs";
+import { CONSOLE, Gateway, approve, check, dir, start, succeeds, until } from "./gateway.mjs";
 
 const NODE_ISSUER = "http://127.0.0.1:9400";
 const REDIRECTS = [`${CONSOLE}v1/console/oidc/callback`, "http://localhost:7580/callback"];
@@ -19,30 +19,6 @@ const browser = await launchBrowser(dir);
 /** @type {(url: string, sign_in: object, members?: object) => Promise<string>} */
 const configure = (url, sign_in, members = { claims: { email: ["ann@example.com"] } }) =>
   gateway.apply({ issuers: [{ name: "corp", url, sign_in }], role_bindings: [{ name: "admins", role: "admin", issuer: "corp", ...members }] });
-
-/**
- * Fills in and confirms the provider's pages until `isDone`.
- * @param {import("playwright-core").Page} page
- * @param {string} user
- * @param {() => unknown} isDone
- */
-async function approve(page, user, isDone) {
-  page.setDefaultTimeout(3_000);
-  const step = async () => {
-    if (await isDone()) return true;
-    if (page.url().startsWith(CONSOLE)) return false;
-    const name = page.locator("input[name=login], input#username");
-    if (await name.isVisible()) {
-      await name.fill(user);
-      await page.locator("input[type=password]").fill(`${user}-password`);
-    }
-    for (const box of await page.locator("input[type=checkbox]:enabled").all()) await box.check();
-    const button = page.getByRole("button", { name: /^\W*(Sign-in|OK|Continue|Grant access)$/, disabled: false }).first();
-    if (await button.isVisible()) await button.click();
-    await page.waitForLoadState("networkidle");
-  };
-  await until(step, { timeout: 40_000 }).catch(async (error) => assert.fail(`${page.url()} shows ${await page.innerText("body")}; ${error.cause}`));
-}
 
 /** Returns the response to `GET /v1/me`, or the error that the console shows. */
 async function atConsole(user = "ann") {

@@ -1,6 +1,6 @@
 // The sidebar, which is a top bar with a menu on narrow screens.
 import { html, useEffect, useState } from "../vendor.js";
-import { fmt, href, isKeyHolder, isOperator, me, now, readOnlyReason, theme, toggleTheme, useLive } from "../lib.js";
+import { can, fmt, href, isKeyHolder, isOperator, me, now, readOnlyReason, theme, toggleTheme, useLive } from "../lib.js";
 import { visiblePages } from "../pages.js";
 import { Button, Icon, Status } from "../ui.js";
 import { paletteOpen } from "./palette.js";
@@ -19,7 +19,7 @@ export function Navigation({ current, onSkip }) {
       <a class="brand" href="#/"><img src="icon.svg" alt="" width="26" height="26" />Portolan</a>
       <${Button} class="menu" kind="quiet" icon=${open ? "close" : "menu"} label="Menu" aria-expanded=${open} onClick=${() => setOpen(!open)} />
     </div>
-    ${!isKeyHolder() &&
+    ${can("read_config") &&
     html`<button type="button" class="find" aria-keyshortcuts="Control+K" onClick=${() => (setOpen(false), (paletteOpen.value = true))}>
       <${Icon} name="search" /><span class="grow">Find</span><kbd aria-hidden="true">${/Mac/.test(navigator.userAgent) ? "⌘K" : "Ctrl K"}</kbd>
     </button>`}

@@ -1,5 +1,5 @@
 // The keyboard shortcuts of every page: Ctrl-K, "/", "j" and "k".
-import { isKeyHolder, me } from "../lib.js";
+import { can, me } from "../lib.js";
 import { paletteOpen } from "./palette.js";
 
 /** Focuses the next or previous row. While a drawer is open, it follows the focus. @param {1 | -1} step */
@@ -13,7 +13,7 @@ function moveRow(step) {
 }
 
 function openPalette() {
-  paletteOpen.value = !isKeyHolder();
+  paletteOpen.value = can("read_config");
 }
 
 export function listenForShortcuts() {

@@ -85,7 +85,7 @@ function Breakdown({ source, filters }) {
   const name = (row) => {
     const place = source.rows?.indexOf(row) ?? 0;
     const background = `var(${place < CHARTED_ROWS ? `--series-${place + 1}` : "--line-strong"})`;
-    return html`<span class="spend-name"><i class="swatch" style=${{ background }} /><span class="clip">${rowName(row.value)}</span></span>`;
+    return html`<span class="spend-name"><i class="swatch" style=${{ background }} /><span class="clip">${rowName(row.person ?? row.value)}</span></span>`;
   };
   /** @param {Api.SpendRow} row */
   const rowHref = ({ value }) => {

@@ -231,6 +231,22 @@ fn each_user_has_the_whole_limit_and_what_they_spent_is_remembered_without_a_hol
 }
 
 #[test]
+fn a_user_with_a_limit_of_their_own_is_granted_exactly_that() {
+    let mut ledger = ledger_with(10, Window::Total);
+    ledger.set_budget(&Budget {
+        scope: BudgetScope::EachUser("acme".parse().unwrap(), None),
+        user_limits: base::Since([(base::UserHash(2), Amount(25)), (base::UserHash(3), Amount(4))].into()),
+        ..budget(10, Window::Total)
+    });
+    for (user, limit) in [(1, 10), (2, 25), (3, 4)] {
+        let asked = CreditReportRow { shortfall: Amount(limit), ..row(0, 0, 100) };
+        let grant = of_user(&mut ledger, user, asked).unwrap();
+        assert_eq!((grant.granted, grant.limit, grant.exhausted), (Amount(limit), Amount(limit), true));
+    }
+    assert_eq!(ledger.check()[0].limit, Amount(39));
+}
+
+#[test]
 fn a_user_of_a_window_that_ended_is_forgotten_once_all_is_settled() {
     let mut ledger = ledger_with(10, Window::Hour);
     ledger.set_budget(&Budget {

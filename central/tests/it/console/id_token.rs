@@ -24,7 +24,7 @@ fn user_info(user: &str) -> Value {
 }
 
 /// Starts an issuer whose codes are `USER.NONCE`. It announces secrets in forms, but this client must send a header.
-async fn start_issuer(host: &Host) -> (String, TestServer) {
+pub(super) async fn start_issuer(host: &Host) -> (String, TestServer) {
     let listener = listen(host).await;
     let url = format!("http://{}", listener.local_addr().unwrap());
     let discovery = json!({
@@ -51,7 +51,7 @@ async fn start_issuer(host: &Host) -> (String, TestServer) {
     (url, TestServer::on(host, listener, HttpOptions::default(), handler))
 }
 
-async fn configure(world: &TestMesh, url: &str, sign_in: Value, denied: &str) {
+pub(super) async fn configure(world: &TestMesh, url: &str, sign_in: Value, denied: &str) {
     let claims = json!({"email": ["ann@example.com"], "hd": "example.com"});
     let config = json!({
         "issuers": [{
@@ -63,12 +63,12 @@ async fn configure(world: &TestMesh, url: &str, sign_in: Value, denied: &str) {
     apply(world, &config.to_string()).await;
 }
 
-async fn as_bearer(world: &TestMesh, line: &str, token: &str, body: Value) -> Reply {
+pub(super) async fn as_bearer(world: &TestMesh, line: &str, token: &str, body: Value) -> Reply {
     send(world, line, &[("authorization", format!("Bearer {token}").as_str())], &body).await
 }
 
 /// Signs in as `portolan auth login` does. `NONCE` is replaced in the query of the issuer's redirect.
-async fn log_in(world: &TestMesh, redirect: &str) -> Value {
+pub(super) async fn log_in(world: &TestMesh, redirect: &str) -> Value {
     let started =
         as_bearer(world, "POST /v1/sign-in/start", "none", json!({"issuer": "corp", "port": 1})).await.json();
     let asked = query(started["url"].as_str().unwrap());

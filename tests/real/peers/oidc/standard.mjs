@@ -15,7 +15,7 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
   claims: { email: ["email", "email_verified"], groups: ["groups"] },
   findAccount: (_context, sub) => ({
     accountId: sub,
-    claims: () => ({ sub, email: `${sub}@example.com`, email_verified: true, groups: [`${sub}-team`] }),
+    claims: () => ({ sub, email: `${sub}@example.com`, email_verified: true, groups: [`${sub}-team`, ...(["ann", "bob"].includes(sub) ? ["engineers"] : [])] }),
   }),
   features: { deviceFlow: { enabled: true } },
 });

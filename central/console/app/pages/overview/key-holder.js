@@ -12,8 +12,8 @@ const DAY_MS = 86_400_000;
 /** @param {Api.UsageGroup} group */
 const valuesOf = (group) => /** @type {Record<string, string | null>} */ (group.values);
 
-/** @param {{own: Api.OwnKey}} props */
-function Usage({ own: { key, budgets, since, days, models, partial, allowed_models } }) {
+/** The usage of a key or a person, beside the section in `children`. @param {{own: Api.OwnKey | Api.OwnKeys, children: Children}} props */
+export function OwnUsage({ own: { budgets, since, days, models, partial, allowed_models }, children }) {
   const { money } = fmt;
   /** @param {"cost" | "calls" | "input" | "output" | "cached_input"} field */
   const sum = (field) => days.reduce((total, day) => total + BigInt(day[field]), 0n);
@@ -29,7 +29,7 @@ function Usage({ own: { key, budgets, since, days, models, partial, allowed_mode
   ];
   return html`${exhausted &&
     html`<${Notice} tone="bad" title="The budget ${exhausted.budget} is exhausted">
-      Requests with this key are refused${exhausted.until ? html` until it resets <${Reset} account=${exhausted} />` : ""}. An admin can raise the limit.
+      Your requests are refused${exhausted.until ? html` until it resets <${Reset} account=${exhausted} />` : ""}. An admin can raise the limit.
     <//>`}
     ${partial && html`<${Notice} tone="warn">Some charges have not reached this node yet, so these totals may be too low.<//>`}
     <${Stats}>
@@ -46,7 +46,7 @@ function Usage({ own: { key, budgets, since, days, models, partial, allowed_mode
       <${Section} title="By model">
         <${Table} label="Spend by model" columns=${columns} rows=${models.toSorted((a, b) => Number(b.cost) - Number(a.cost))} empty="No requests yet" />
       <//>
-      <${Section} title="This key"><${KeyFacts} row=${key} /><//>
+      ${children}
     </div>
     <${Section} title="Connect a client"><${Setup} models=${allowed_models.filter((name) => !name.endsWith("*"))} /><//>`;
 }
@@ -56,6 +56,6 @@ export function KeyHolder() {
   const own = useApi("/v1/me/key", { days: DAYS }, { every: 10_000 });
   const key = own.data?.key;
   return html`<${Page} title=${key?.name ?? "Your key"} subtitle=${key && `Key of ${key.tenant} / ${key.app}`} actions=${html`<${Age} at=${own.at} staleAfter=${60_000} />`}>
-    <${Loaded} source=${own}>${(/** @type {Api.OwnKey} */ data) => html`<${Usage} own=${data} />`}<//>
+    <${Loaded} source=${own}>${(/** @type {Api.OwnKey} */ data) => html`<${OwnUsage} own=${data}><${Section} title="This key"><${KeyFacts} row=${data.key} /><//><//>`}<//>
   <//>`;
 }

@@ -34,7 +34,7 @@ export function Minutes({ selection, filters, by, title, currency }) {
   const rows = latest.data?.rows.toSorted((one, other) => Number(other.cost) - Number(one.cost)).slice(0, SHOWN_ROWS);
   /** @type {Column<Api.UsageGroup>[]} */
   const columns = [
-    { title, cell: (row) => rowName(row.values[by]) },
+    { title, cell: (row) => rowName(row.person ?? row.values[by]) },
     { title: "Spend a minute", align: "right", cell: (row) => money(Number(row.cost) / span) },
     { title: "Requests a minute", align: "right", cell: (row) => fmt.rate(Number(row.calls) / span) },
   ];

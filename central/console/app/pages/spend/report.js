@@ -58,7 +58,7 @@ export function SpendGaps({ report: { kept_from, missing_entries } }) {
 /** @param {{report: Api.SpendReport, height?: number, zone?: string, onSelect?: (from: number, to: number) => void}} props */
 export function SpendChart({ report: { rows, steps, step, by, previous, currency }, ...chart }) {
   /** @type {import("../../ui/chart.js").Series[]} */
-  const series = rows.slice(0, CHARTED_ROWS).map((row, place) => ({ label: rowName(row.value), color: `--series-${place + 1}`, values: row.costs.map(Number) }));
+  const series = rows.slice(0, CHARTED_ROWS).map((row, place) => ({ label: rowName(row.person ?? row.value), color: `--series-${place + 1}`, values: row.costs.map(Number) }));
   const rest = steps.map(({ cost }, at) => series.reduce((left, { values }) => left - (values[at] ?? 0), Number(cost)));
   if (rest.some((cost) => cost > 0)) series.push({ label: "Other", values: rest, color: "--line-strong" });
   if (previous?.cost) series.unshift({ label: "Period before", values: steps.map((one) => Number(one.previous_cost)), color: "--muted", dashed: true });

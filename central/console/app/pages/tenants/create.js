@@ -87,7 +87,7 @@ export function NewKey({ tenant: given, onClose }) {
   const tenant = given ?? values.tenant ?? (teams?.length === 1 ? String(teams[0].name) : isFirst ? "main" : "");
   /** @type {Resource<Api.ConfigAppPage>} */
   const apps = useApi(isName(tenant) ? "/v1/catalog/apps" : null, { tenant, limit: 1000 });
-  const names = apps.data?.items.map(({ name }) => String(name)) ?? [];
+  const names = apps.data?.items.filter((app) => !app.personal_keys).map(({ name }) => String(name)) ?? [];
   const app = [values.app, "default"].find((name) => names.includes(name)) ?? names[0];
   /** @param {Record<string, any>} fields */
   const request = (fields) => ({ tenant, app, new_tenant: isFirst ? {} : undefined, budget: budgetOf(values), expires_in_s: Number(values.days) * DAY_S || undefined, ...fields });

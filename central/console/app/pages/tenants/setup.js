@@ -63,11 +63,11 @@ export function useChatModels(tenant, keyModels) {
   return [...new Set([...named, ...(keyModels ?? [])])].filter((name) => !name.endsWith("*"));
 }
 
-/** With `secret`, the commands begin by exporting it. @param {{models: string[], secret?: string | null}} props */
-export function Setup({ models, secret }) {
+/** With `secret`, the commands begin by exporting it. @param {{models: string[], secret?: string | null, first?: string}} props */
+export function Setup({ models, secret, first = "curl" }) {
   /** @type {Resource<Api.ConsoleSignIn>} */
   const site = useApi("/v1/console/sign-in");
-  const [client, setClient] = useState("curl");
+  const [client, setClient] = useState(first);
   const [chosen, setChosen] = useState("");
   const model = chosen || models[0] || "MODEL";
   const url = site.data?.gateway_url?.replace(/\/$/, "");

@@ -9,10 +9,12 @@ import { Apps } from "./apps.js";
 import { Keys } from "./keys.js";
 import { Members } from "./members.js";
 import { NewKey } from "./create.js";
+import { People } from "./people.js";
 import { Settings } from "./settings.js";
 
 const TABS = [
   { value: "keys", label: "Keys" },
+  { value: "people", label: "People" },
   { value: "apps", label: "Apps" },
   { value: "budgets", label: "Budgets" },
   { value: "members", label: "Members" },
@@ -33,7 +35,7 @@ function Content({ tenant }) {
   const { value: tab } = TABS.find(({ value }) => value === route.value.query.tab) ?? TABS[0];
   /** @type {Resource<Api.SpendReport>} */
   const spend = useApi("/v1/spend", { tenant: name, since: "30d", limit: 1, partial: true }, { every: 15_000 });
-  const View = { apps: Apps, budgets: Budgets, members: Members }[tab] ?? Keys;
+  const View = { apps: Apps, budgets: Budgets, members: Members, people: People }[tab] ?? Keys;
   return html`<${Loaded} source=${spend}>${(/** @type {Api.SpendReport} */ report) => html`<${SpendGaps} report=${report} /><${SpendStats} report=${report} period="30 days" />`}<//>
     <${Tabs} label="Views" value=${tab} options=${TABS} onValue=${(/** @type {string} */ tab) => go(["tenants", name], { tab })} />
     ${tab === "settings" ? html`<${Settings} tenant=${tenant} />` : html`<${View} tenant=${name} />`}`;
