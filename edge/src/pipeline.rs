@@ -118,7 +118,8 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Box<Arrival>, body: RequestB
             if let CallOrigin::DryRun(dry_run) = &request.arrival.origin {
                 return edge.dispatcher.preview(dry_run, &request, &call, *route, &permit);
             }
-            optional.background = edge.background.prepare(&request, &call, &route);
+            optional.background =
+                edge.background.prepare(&request, &call, &route, optional.body.take().map(|body| *body));
             let guard = ResponseGuard::of(optional.policy.as_ref(), &request.arrival);
             // From here on `state` settles and reports the call exactly once, at the latest when it is dropped.
             let (state, headers) = edge.settlement.open(request, &call, *permit, optional.hooks());
@@ -163,6 +164,9 @@ async fn accept(
             return edge.admission.admit_replay(request).await.map(|()| Accepted::Repeat(Box::new(first)));
         }
     }
+    if received.references.is_stored_background(&edge.responses, &request.caller) {
+        optional.body = Some(Box::new(received.content.clone()));
+    }
     // A guard's time is not part of the upload, and a replay does not pay for a guard again.
     optional.policy =
         edge.guardrails.check(&edge.router, request, &mut received, || call_runner(edge)).await?;
@@ -178,6 +182,9 @@ async fn accept(
         CacheLookup::Forward(cache) => (optional.cache, optional.recorder) = (cache, recorder),
     }
     edge.pacer.repeat_refusal(request, call.model())?;
+    if let Some(line) = request.arrival.origin.batch() {
+        call.prefer_flex(line, request.caller.snapshot().catalog());
+    }
     let mut route = edge.router.route(request, &mut call).await?;
     let permit = edge.admission.admit(request, &mut call, &mut route).await?;
     optional.cache.slot.iter().for_each(|slot| slot.check_route(&route));
@@ -215,6 +222,9 @@ impl AdmittedCall {
                 route.hang = Suspicion::None;
                 if route.is_last_resort() {
                     fallback::mark_last_resort(edge, &mut started);
+                }
+                if let Some((slot, open)) = slot.as_ref().zip(state.view()) {
+                    slot.check_model(&route, open);
                 }
                 edge.shadows.sample(&call, &mut state);
                 (Ok(started), StreamContinuer::of(&edge.dispatcher, call, route, &mut state))
@@ -257,6 +267,9 @@ async fn recover(
     state: &mut CallState,
     error: Rejection,
 ) -> (Result<StartedResponse, DispatchFailure>, Option<Box<StreamContinuer>>) {
+    if dispatch::is_deferred(state, error.code()) {
+        return (Err(error.into()), None);
+    }
     if let (None, None, Some(open)) = (&slot, route.fallback_model(), state.view()) {
         let tenant = &open.caller.principal().tenant;
         edge.pacer.record_failure(tenant, &open.arrival, call.model(), &error);
@@ -327,6 +340,8 @@ struct OptionalStages {
     recorder: Option<Arc<ResponseRecorder>>,
     policy: Option<Arc<CallPolicy>>,
     background: Option<Box<BackgroundRun>>,
+    /// The body of a background response's request, which another process may have to repeat.
+    body: Option<Box<bytes::Bytes>>,
 }
 
 impl OptionalStages {
@@ -340,6 +355,7 @@ impl OptionalStages {
         }
         hooks.extend(self.cache.slot.clone().map(|slot| slot as Arc<dyn CallHook>));
         hooks.extend(self.recorder.clone().map(|recorder| recorder as Arc<dyn CallHook>));
+        hooks.extend(self.background.as_ref().and_then(|run| run.hook()));
         hooks
     }
 
