@@ -169,7 +169,7 @@ fn a_clients_credential_keeps_its_bytes_and_reaches_no_older_node() {
     let account = vec![("a".to_owned(), "b".to_owned())];
     let credential = ClientCredential { header: Bearer, secret: "s".to_owned(), account };
     let sent = ForwardedCredential { provider: "p".parse().unwrap(), credential };
-    let auth = wire::catalog::Auth::Client(base::Only(()));
+    let auth = Auth::Client(base::Only(()));
     assert!(wire::codec::encode_at(&auth, 3).is_err());
     golden("level-4-client-credential", &(auth, sent.clone(), Dialect, Azure));
     let head = CallHead { credential: Some(Box::new(sent)).into(), ..call_head() };
