@@ -19,6 +19,7 @@ macro_rules! fields {
     }};
 }
 
+mod callers;
 mod cases;
 mod entries;
 mod mesh;
@@ -32,6 +33,7 @@ use std::time::Duration;
 use wire::edge_query::{ContentEntry, ContentLogQuery, ContentReply, EdgeQuery};
 
 use crate::stage::until;
+use callers::{CallerKind, OWN_CREDENTIAL};
 use entries::{Entry, Family};
 use mesh::PolicyEdge;
 use rows::{Naming, Outcome, Path, Policy};
@@ -45,7 +47,7 @@ macro_rules! paths {
     ($($test:ident: $path:ident,)*) => {
         $(#[tokio::test]
         async fn $test() {
-            Box::pin(run(Path::$path, Naming::Configured)).await;
+            Box::pin(run(Path::$path, Naming::Configured, CallerKind::Key)).await;
         })*
 
         #[test]
@@ -73,36 +75,58 @@ paths! {
 async fn policies_hold_at_a_model_that_only_a_wildcard_has() {
     use Path::{Failover, LastResort, Named, Rule, Shadow, Substitute, Wildcard};
     for path in [Named, Wildcard, Failover, Rule, Substitute, LastResort, Shadow] {
-        Box::pin(run(path, Naming::Short)).await;
+        Box::pin(run(path, Naming::Short, CallerKind::Key)).await;
     }
 }
 
 #[tokio::test]
 async fn policies_hold_at_a_dated_version() {
     for path in [Path::Failover, Path::Rule, Path::LastResort, Path::Shadow] {
-        Box::pin(run(path, Naming::Dated)).await;
+        Box::pin(run(path, Naming::Dated, CallerKind::Key)).await;
     }
 }
 
-async fn run(path: Path, naming: Naming) {
-    // Names are resolved alike at every entry point.
+#[tokio::test]
+async fn policies_hold_for_a_personal_key_at_three_edges() {
+    Box::pin(run_paths(CallerKind::PersonalKey)).await;
+}
+
+#[tokio::test]
+async fn policies_hold_for_a_clients_own_credential_at_three_edges() {
+    Box::pin(run_paths(CallerKind::OwnCredential)).await;
+}
+
+async fn run_paths(caller: CallerKind) {
+    for path in Path::all() {
+        Box::pin(run(path, Naming::Configured, caller)).await;
+    }
+    for path in [Path::Named, Path::Failover] {
+        Box::pin(run(path, Naming::Short, caller)).await;
+    }
+}
+
+async fn run(path: Path, naming: Naming, caller: CallerKind) {
+    // Names are resolved alike at every entry point, and callers are authenticated alike on every path.
+    let has_all_entries = naming == Naming::Configured && (caller == CallerKind::Key || path == Path::Named);
     let is_run = |entry: &Entry| {
         path.serves(*entry)
-            && (naming == Naming::Configured || *entry == Entry::Openai(wire::catalog::Operation::Chat))
+            && (caller, *entry) != (CallerKind::OwnCredential, Entry::Mcp)
+            && (has_all_entries || *entry == Entry::Openai(wire::catalog::Operation::Chat))
     };
     let mut wrong = Vec::new();
     for family in Entry::all().into_iter().filter(is_run).map(Entry::family).collect::<BTreeSet<Family>>() {
         let mut entries = Entry::all();
         entries.retain(|entry| entry.family() == family && is_run(entry));
-        let mut edge = PolicyEdge::start(family, path).await;
+        let mut edge = PolicyEdge::start_for(caller, family, path).await;
         edge.naming = naming;
         let mut cells = Vec::new();
         for policy in Policy::all() {
+            edge.use_next_edge();
             let mut sockets = edge.open_sockets(&entries).await;
             edge.apply(policy, |_config| {}).await;
             for entry in entries.iter().copied() {
                 let cell = format!("<{policy:?} at {entry:?}>");
-                let expected = policy.outcome(entry, path);
+                let expected = caller.outcome(policy, entry, path);
                 let response =
                     edge.send_text(entry, policy, &format!("{cell} {MAIL}"), sockets.remove(&entry)).await;
                 if path == Path::Shadow && expected != Outcome::Withheld {
@@ -122,6 +146,11 @@ async fn run(path: Path, naming: Naming) {
                 }
                 cells.push((cell, expected, response));
             }
+        }
+        assert!(!edge.own.has_seen_header(OWN_CREDENTIAL) && !edge.other.has_seen_header("sk-test"));
+        let is_reached = cells.iter().any(|(_cell, expected, _response)| *expected != Outcome::Withheld);
+        if edge.other.has_seen_header(OWN_CREDENTIAL) != (is_reached && caller == CallerKind::OwnCredential) {
+            wrong.push(format!("{family:?}: the provider got the wrong credential"));
         }
         // The count comes last, so that it includes what a batch or a shadow sends late.
         for (cell, expected, response) in cells {

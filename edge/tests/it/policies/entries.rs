@@ -277,7 +277,8 @@ impl PolicyEdge {
 
     /// A request with the headers that the policies' rules and scenarios read.
     pub(super) fn post(&self, path: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
-        with(with(self.world.caller().post(path, body), "x-class", "secret"), "x-portolan-scenario", "work")
+        let request = self.caller.authenticate(self.world.caller().post(path, body));
+        with(with(request, "x-class", "secret"), "x-portolan-scenario", "work")
     }
 
     pub(super) async fn send(&self, request: Request<Full<Bytes>>) -> TestResponse {
@@ -321,6 +322,9 @@ impl PolicyEdge {
         let order = json!({"input_file_id": file.json()["id"], "endpoint": CHAT, "completion_window": "24h"});
         let before = self.batch_calls().await;
         let batch = self.send(self.post(&format!("/v1/batches{query}"), order.to_string())).await.json();
+        if batch["id"].is_null() {
+            return batch.to_string();
+        }
         until(async || (self.batch_calls().await > before).then_some(())).await;
         self.send(self.post(&format!("/v1/batches/{}/cancel", batch["id"].as_str().unwrap()), ""))
             .await

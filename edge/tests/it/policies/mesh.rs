@@ -13,6 +13,7 @@ use wire::catalog::rollout::{CanaryRollout, CheckSettings};
 use wire::catalog::{Budget, BudgetScope, Catalog, Change, Operation, Window};
 
 use super::PROMPT;
+use super::callers::CallerKind;
 use super::entries::{Entry, Family};
 use super::rows::{Naming, Path, Policy};
 use super::upstream::RecordingServer;
@@ -25,22 +26,31 @@ pub(super) struct PolicyEdge {
     pub(super) other: RecordingServer,
     pub(super) path: Path,
     pub(super) naming: Naming,
+    pub(super) caller: CallerKind,
     family: Family,
+    /// The region's other edges.
+    siblings: Vec<TestEdge>,
     /// The edge of a second region. With it, `other` has a replica in each region and no provider.
     abroad: Option<TestEdge>,
-    _central: AbortOnDrop<()>,
+    _central: Vec<AbortOnDrop<()>>,
 }
 
 impl PolicyEdge {
     pub(super) async fn start(family: Family, path: Path) -> Self {
-        let host = Host::real();
-        host.formats().raise(base::level::NEWEST_LEVEL);
+        Box::pin(Self::start_for(CallerKind::Key, family, path)).await
+    }
+
+    /// The region has three edges for every caller but an ordinary key.
+    pub(super) async fn start_for(caller: CallerKind, family: Family, path: Path) -> Self {
         let own = RecordingServer::start().await;
         let other = RecordingServer::start().await;
-        let world = TestEdge::start_on(host, &own.url, |_config, _catalog| {}).await;
-        let edge = Self {
-            _central: world.fund_all(&budgets()),
-            world,
+        let count = if caller == CallerKind::Key { 1 } else { 3 };
+        let mut siblings = start_region(count).await;
+        let mut edge = Self {
+            _central: siblings.iter().map(|one| one.fund_all(&budgets())).collect(),
+            world: siblings.remove(0),
+            siblings,
+            caller: CallerKind::Key,
             own,
             other,
             path,
@@ -49,14 +59,30 @@ impl PolicyEdge {
             abroad: None,
         };
         edge.apply(Policy::None, |_config| {}).await;
-        edge.world.install_provider_keys().await;
         let first = Entry::all().into_iter().find(|entry| entry.family() == family).unwrap();
-        until(async || {
-            edge.send_text(first, Policy::None, "warm", None).await;
-            edge.other.received("warm").pop()
-        })
-        .await;
+        for index in 0..count {
+            edge.world.install_provider_keys().await;
+            let text = format!("warm {index}");
+            until(async || {
+                edge.send_text(first, Policy::None, &text, None).await;
+                edge.other.received(&text).pop()
+            })
+            .await;
+            edge.use_next_edge();
+        }
+        edge.caller = caller;
+        edge.apply(Policy::None, |_config| {}).await;
+        for one in edge.siblings.iter().chain([&edge.world]) {
+            one.install_provider_keys().await;
+        }
         edge
+    }
+
+    /// Sends the following requests to the region's next edge.
+    pub(super) fn use_next_edge(&mut self) {
+        for sibling in &mut self.siblings {
+            std::mem::swap(&mut self.world, sibling);
+        }
     }
 
     /// The server `own` is the replica here, and the server `other` the one abroad.
@@ -76,7 +102,9 @@ impl PolicyEdge {
         let family = Family::Openai;
         let abroad = Some(abroad);
         let edge = Self {
-            _central: world.fund_all(&budgets()),
+            _central: vec![world.fund_all(&budgets())],
+            siblings: Vec::new(),
+            caller: CallerKind::Key,
             world,
             own,
             other,
@@ -102,6 +130,7 @@ impl PolicyEdge {
         }
         let mut catalog = self.read(&config);
         self.add_wildcard(&mut catalog);
+        self.caller.configure(&mut catalog);
         let [spent, of_own, copies] = budgets();
         let spent = policy.spent_budget().map(|scope| Budget { scope, ..spent });
         for budget in
@@ -113,7 +142,7 @@ impl PolicyEdge {
             Arc::make_mut(&mut catalog.models.get_mut("own").unwrap().policy.0).rollouts =
                 vec![Arc::new(rollout())];
         }
-        for world in self.abroad.iter().chain([&self.world]) {
+        for world in self.abroad.iter().chain(&self.siblings).chain([&self.world]) {
             world.install(world.edge.snapshots.load().stamp().revision.0 + 1, catalog.clone()).await;
             world.edge.pools_installed().await;
         }
@@ -219,6 +248,24 @@ impl PolicyEdge {
         parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
         catalog
     }
+}
+
+/// Up to three edges of the region `here`, which know each other.
+async fn start_region(count: usize) -> Vec<TestEdge> {
+    let lifetime = Duration::from_secs(3_600);
+    let authority = mesh::pki::create_authority(&Host::real(), &"test".parse().unwrap(), lifetime).unwrap();
+    let mut edges = Vec::new();
+    for name in ["here", "here/2", "here/3"].into_iter().take(count) {
+        let host = Host::real();
+        host.formats().raise(base::level::NEWEST_LEVEL);
+        edges.push(
+            TestEdge::join_on(host, &authority, name, Catalog::default(), |_config, _catalog| {}).await,
+        );
+    }
+    for one in &edges {
+        one.edge.snapshots.install_nodes(edges.iter().map(|one| one.address.clone()).collect());
+    }
+    edges
 }
 
 /// A spent budget whose scope a policy sets, a spent one of `own`, and an ample one for shadow copies.

@@ -24,6 +24,7 @@ type Received = Arc<Lock<Vec<String>>>;
 pub(super) struct RecordingServer {
     pub(super) url: String,
     received: Received,
+    header_values: Received,
     _server: TestServer,
 }
 
@@ -31,10 +32,20 @@ impl RecordingServer {
     pub(super) async fn start() -> Self {
         let received = Received::default();
         let shared = Arc::clone(&received);
-        let server =
-            TestServer::start(&Host::real(), Handler::immediate(move |request| answer(request, &shared)))
-                .await;
-        Self { url: server.url(), received, _server: server }
+        let header_values = Received::default();
+        let seen = Arc::clone(&header_values);
+        let handler = Handler::immediate(move |request| {
+            seen.lock().extend(
+                request.headers().values().filter_map(|value| value.to_str().ok()).map(str::to_owned),
+            );
+            answer(request, &shared)
+        });
+        let server = TestServer::start(&Host::real(), handler).await;
+        Self { url: server.url(), received, header_values, _server: server }
+    }
+
+    pub(super) fn has_seen_header(&self, text: &str) -> bool {
+        self.header_values.lock().iter().any(|value| value.contains(text))
     }
 
     /// The bodies and events that contain `text`.
