@@ -37,6 +37,7 @@ mod models;
 mod network;
 mod overrides;
 mod passthrough;
+mod personal;
 mod placement;
 mod presets;
 pub(crate) mod prices;
@@ -84,8 +85,7 @@ use wire::catalog::{
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
 use crate::collect::CollectOrdered as _;
-pub(crate) use export::item as export_item;
-pub use export::{export, object as export_object};
+pub use export::{export, item as export_item, object as export_object};
 pub use file_schema::json_schema;
 pub use presets::PRESETS;
 pub(crate) use presets::names as preset_names;
@@ -340,7 +340,7 @@ fn declaration(kind: ObjectKind) -> (&'static [Field], ReadObject) {
     use CatalogObject as Object;
     match kind {
         ObjectKind::Tenant => (Tenant::FIELDS, |of, _| principals::tenant(of).map(Object::Tenant)),
-        ObjectKind::App => (App::FIELDS, |of, _| principals::app(of).map(Object::App)),
+        ObjectKind::App => (App::FIELDS, |of, file| principals::app(of, file.current).map(Object::App)),
         ObjectKind::Key => (Key::FIELDS, |of, context| keys::read(of, context).map(Object::Key)),
         ObjectKind::Provider => {
             (Provider::FIELDS, |of, context| providers::read(of, context).map(Object::from))

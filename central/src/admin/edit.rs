@@ -10,6 +10,7 @@ use central_core::access::Permission;
 use central_core::catalog::limits::check_change;
 use central_core::plan::ResolvedChange;
 use central_core::plan::edit::{self, Assignment, LookupError};
+use central_core::yaml::{ResolvedSecrets, SourceFile};
 use central_core::{CatalogChange, Command, ReplicatedState};
 use settings::SettingError;
 use wire::catalog::{Catalog, ObjectId, Owner};
@@ -121,29 +122,38 @@ impl AdminState {
             let files: Result<Vec<_>, String> =
                 ids.iter().map(|id| edit::edited_file(&visible, id, assignments)).collect();
             let files = files.map_err(AdminError::unprocessable)?;
-            let apply = Arc::new(ApplyRequest {
-                files,
-                prune: false,
-                note: String::new(),
-                base: None,
-                secrets: central_core::yaml::ResolvedSecrets::default(),
-            });
-            match self.resolved(by, &apply, &current).await? {
-                Ok(mut resolved) if resolved.faults.is_empty() => {
-                    let notes = ids.iter().filter_map(|id| ownership_note(&resolved.next, id));
-                    // Files that omit `paused` keep it.
-                    if assignments.iter().any(|assignment| assignment.path() != "paused") {
-                        resolved.plan.notes.extend(notes);
-                    }
-                    self.edit_step(by, request, resolved)
-                }
-                Ok(ResolvedChange { faults, .. }) | Err(faults) => {
-                    let faults: Vec<SettingError> = faults.into_iter().map(edit::without_position).collect();
-                    Err(AdminError::invalid("nothing was changed:", faults))
-                }
-            }
+            // Files that omit `paused` keep it.
+            let is_kept = assignments.iter().all(|assignment| assignment.path() == "paused");
+            let overwritten: Vec<_> = ids.iter().filter(|_id| !is_kept).cloned().collect();
+            self.edited_step(by, request, &current, files, &overwritten).await
         })
         .await
+    }
+
+    /// Plans generated files, with a warning for those of the `overwritten` objects that the operator's files own.
+    pub(super) async fn edited_step(
+        &self,
+        by: &Actor,
+        request: &EditRequest,
+        current: &Arc<Catalog>,
+        files: Vec<SourceFile>,
+        overwritten: &[ObjectId],
+    ) -> Result<ChangeStep, AdminError> {
+        let secrets = ResolvedSecrets::default();
+        let apply = Arc::new(ApplyRequest { files, prune: false, note: String::new(), base: None, secrets });
+        match self.resolved(by, &apply, current).await? {
+            Ok(mut resolved) if resolved.faults.is_empty() => {
+                resolved
+                    .plan
+                    .notes
+                    .extend(overwritten.iter().filter_map(|id| ownership_note(&resolved.next, id)));
+                self.edit_step(by, request, resolved)
+            }
+            Ok(ResolvedChange { faults, .. }) | Err(faults) => {
+                let faults: Vec<SettingError> = faults.into_iter().map(edit::without_position).collect();
+                Err(AdminError::invalid("nothing was changed:", faults))
+            }
+        }
     }
 
     async fn find_objects(

@@ -26,6 +26,7 @@ pub(crate) mod mcp;
 mod members;
 pub(crate) mod objects;
 pub(crate) mod operator;
+pub(crate) mod people;
 pub(crate) mod placement;
 pub(crate) mod problems;
 mod receipts;

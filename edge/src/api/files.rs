@@ -14,6 +14,7 @@ use crate::api::stored::{self, BatchRequest};
 use crate::identity::{Caller, client_credential};
 use crate::ingress::{self, PathError, RequestBody, headers};
 use crate::limits::LimitPermits;
+use crate::pipeline::arrival::submitter;
 use crate::pipeline::upload::{MultipartForm, body, body_tags, media_type};
 use crate::rejection::{HandlerResult, Rejection};
 
@@ -45,7 +46,9 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
                 return Err(Rejection::new(base::Code::Unsupported, message));
             }
             let mut tags = headers::parse_attribution(&endpoint.head.headers)?.tags;
-            let mut attribution = stored::submitter::describe(endpoint, &caller);
+            let EndpointRequest { edge, head, connection, .. } = endpoint;
+            let mut attribution =
+                submitter::describe(&edge.host, &head.uri, &head.headers, connection.location, &caller);
             let body = body::read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;
             let mut body = crate::pipeline::upload::json_text::without_mark(body);
             if body_tags::read_json(ClientApi::Openai, &json::IndexedJson::new(body.clone()), &mut tags)? {

@@ -87,6 +87,8 @@ pub struct CallHead {
     pub may_retain: Since<3, bool>,
     /// Set if the provider is called with the client's own credential.
     pub credential: Since<4, Option<Box<crate::client_credential::ForwardedCredential>>>,
+    /// Set for a line of a batch, which can wait and so leaves room for other calls: the tier that it is sent at.
+    pub batch_line: Since<4, Option<base::ServiceTier>>,
 }
 
 /// The keys of a provider that suit a call. Unknown names are ignored.
@@ -116,6 +118,17 @@ pub enum CallPurpose {
     Background(base::Only<3, BackgroundMode>),
     /// A client's request of the operation `extension`, with its path.
     Extension(base::Only<4, String>),
+    /// The rest of a background response that another call has started. The body is not sent to the provider.
+    Resumption(base::Only<4, Box<ProviderResponse>>),
+}
+
+/// A response that a provider runs in the background.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderResponse {
+    /// The provider's id for it.
+    pub id: String,
+    /// The name of the key whose account has it.
+    pub key: Option<Name>,
 }
 
 /// The method and target of a request whose operation has no path of its own.
@@ -280,6 +293,8 @@ pub struct CallTail {
     pub unreported_bytes: Since<2, Option<u64>>,
     /// The paths of the counters in the upstream's usage that the serving node does not know.
     pub unknown_counters: Since<3, Vec<String>>,
+    /// The upstream's reason for failing a stream that had started, if the request is at fault.
+    pub reason: Since<4, Option<Box<str>>>,
 }
 
 impl CallTail {
@@ -299,6 +314,7 @@ impl CallTail {
             hops,
             unreported_bytes: Since(None),
             unknown_counters: Since(Vec::new()),
+            reason: Since(None),
         }
     }
 }

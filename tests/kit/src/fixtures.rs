@@ -48,6 +48,7 @@ pub fn catalog() -> Catalog {
         limits,
         policy: base::Since::default(),
         generation: base::Since(0),
+        personal_keys: base::Since(None),
     };
     catalog.apps.insert((tenant.clone(), app.name.clone()), app);
     for (name, secret, revoked) in [("k1", "sk-test", false), ("k2", "sk-revoked", true)] {
@@ -126,6 +127,7 @@ pub fn budget(name: &str, unit: Unit) -> Budget {
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     }
 }
 
@@ -156,6 +158,7 @@ pub fn call_head() -> CallHead {
         keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
+        batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),

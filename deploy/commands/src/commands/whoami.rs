@@ -28,7 +28,9 @@ pub(super) fn roles(held: &[HeldRole]) -> String {
 
 pub(super) fn lines(me: &MeResponse) -> Vec<String> {
     let mut roles = roles(&me.roles);
-    if roles.is_empty() {
+    if roles.is_empty() && !me.personal_tenants.is_empty() {
+        roles.push_str("none; `portolan people me` shows your personal keys");
+    } else if roles.is_empty() {
         roles.push_str("none; ask an admin for a role binding");
     }
     let mut lines = vec![format!("Name         {} ({})", me.name, me.method)];
@@ -57,6 +59,7 @@ mod tests {
             warning: None,
             method: "certificate".to_owned(),
             groups: Vec::new(),
+            personal_tenants: Vec::new(),
             roles: vec![held("viewer", ""), held("admin", "acme")],
             permissions: vec!["authenticated".to_owned()],
         };

@@ -95,6 +95,7 @@ impl ParsedCall {
             price: bound.price(model),
             passthrough,
             max_tool_uses: bound.max_tool_uses,
+            adds_flex: self.adds_flex(target),
         };
         let mut losses = self.form.api.losses();
         let filtered = self.priced().filter(self.client_body(), to, &mut losses)?;

@@ -76,6 +76,7 @@ impl<'a> SlotRequest<'a> {
             tokens: self.call.tokens,
             stream: self.call.stream,
             preferred: &self.call.keys.preferred,
+            is_batch_line: self.call.batch_line.is_some(),
             is_awaited: matches!(
                 self.call.mcp(),
                 Some(McpCall { kind: McpCallKind::Control, owner: Some(_), .. })
@@ -85,10 +86,13 @@ impl<'a> SlotRequest<'a> {
 }
 
 impl TriedTargets {
-    /// The keys that a call must not use: those that the edge excludes, and all but the one that opened its MCP session.
+    /// The keys that a call must not use: those that the edge excludes, and all but the one that opened its MCP session
+    /// or started its background response.
     pub(crate) fn excluded_for(shared: &EgressState, call: &CallHead) -> Self {
         let only = if let Some(McpCall { owner: Some(SessionOwner::Provider(key)), .. }) = call.mcp() {
             key.as_ref()
+        } else if let CallPurpose::Resumption(response) = &call.purpose.0 {
+            response.0.key.as_ref()
         } else {
             None
         };

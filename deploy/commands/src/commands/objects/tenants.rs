@@ -47,7 +47,7 @@ pub(super) async fn create_with_key(
     };
     let issued: IssuedKey = admin.post(keys::PATH, &request).await?;
     if !options.edit.report.json {
-        let budget = if options.value("budget").is_some() { "a budget of that name" } else { "no budget" };
+        let budget = if options.value("budget").is_some() { "a budget" } else { "no budget" };
         out::stderr_line(format_args!("Created tenant {name}, with {budget} and this key:"));
     }
     keys::print_issued(&issued, false, options.edit.report.json)?;
