@@ -162,6 +162,7 @@ impl Candidate {
                 http: "background",
                 alt_svc: None,
                 metrics: false,
+                is_tls: false,
                 connections: Gauge::default(),
                 location,
                 share: None,
