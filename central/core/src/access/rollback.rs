@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{Feature, Name};
-use wire::catalog::{BudgetScope, Catalog, CatalogObject, Change, Key, ObjectId};
+use wire::catalog::{BudgetScope, Catalog, CatalogObject, Change, Key, ObjectId, PersonalKeys};
 
 use crate::EpochHistory;
 use crate::catalog::{CatalogProblem, IndexedCatalog};
@@ -13,7 +13,7 @@ use crate::collect::CollectOrdered as _;
 use crate::plan::revert::copy_object;
 
 /// Gives `old`, the content of an earlier epoch, the current issuers, role bindings, trust in client certificates,
-/// removed people, cache generations and tool approvals, the later versions of each prompt that it has, and the newest secret of each
+/// people of personal keys, cache generations and tool approvals, the later versions of each prompt that it has, and the newest secret of each
 /// key. A key whose name has passed to another tenant comes back revoked. Returns the keys whose secrets were replaced.
 pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHistory) -> Vec<Name> {
     for change in old.changes_to(current) {
@@ -37,7 +37,12 @@ pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHisto
             && let Some(old) = old.apps.get_mut(&(app.tenant.clone(), app.name.clone()))
             && let Some(restored) = &mut old.personal_keys.0
         {
-            Arc::make_mut(restored).removed.clone_from(&terms.removed);
+            let models = restored.models.clone();
+            *restored = Arc::new(PersonalKeys {
+                models,
+                lifetime_s: restored.lifetime_s,
+                ..PersonalKeys::clone(terms)
+            });
         }
     }
     let mut last_versions: BTreeMap<&Name, &Key> = BTreeMap::new();
