@@ -93,7 +93,6 @@ impl EndpointRequest {
         target: CallTarget,
         body: Bytes,
     ) -> BoxFuture<'static, HandlerResult> {
-        let user = origin.batch().and_then(|line| line.user);
         let edge = Arc::clone(&self.edge);
         let mut headers = self.head.headers.clone();
         for framing_header in [CONTENT_TYPE, CONTENT_LENGTH, CONTENT_ENCODING] {
@@ -108,7 +107,6 @@ impl EndpointRequest {
         async move {
             let mut arrival = arrival?;
             (arrival.debug, arrival.uri, arrival.token) = (debug, uri, token);
-            arrival.attribution.default_user(user);
             pipeline::call_boxed(&edge, arrival, RequestBody::Buffered(Some(body))).await
         }
         .boxed()

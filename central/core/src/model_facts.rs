@@ -15,7 +15,7 @@ use wire::catalog::policy::listing::{ModelFacts, StoredFacts, fine_tune_base};
 use wire::catalog::{AudioBounds, Model, Operation};
 
 use crate::yaml::{self, prices};
-pub use hosting::is_hosted_only;
+pub use hosting::{is_api_name, is_hosted_only};
 
 /// The `catalogue` of servers whose models cost nothing.
 pub const SELF_HOSTED: &str = "self-hosted";

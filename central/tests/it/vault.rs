@@ -25,6 +25,8 @@ struct FakeVault {
     logins: usize,
     renewals: usize,
     refuses_all: bool,
+    /// The logins that have reached the standby, which lags by one request.
+    replicated: usize,
 }
 
 #[tokio::test]
@@ -160,6 +162,10 @@ fn respond(vault: &Lock<FakeVault>, request: Request<bytes::Bytes>) -> Response<
             )
         }
         _any if !is_valid => (StatusCode::FORBIDDEN, json!({"errors": ["permission denied"]})),
+        _any if vault.replicated < vault.logins => {
+            vault.replicated = vault.logins;
+            (StatusCode::PRECONDITION_FAILED, json!({"errors": ["required index state not present"]}))
+        }
         "/v1/auth/token/renew-self" => {
             vault.renewals += 1;
             (StatusCode::OK, json!({"auth": {"lease_duration": 3600, "renewable": true}}))

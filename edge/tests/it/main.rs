@@ -72,6 +72,7 @@ mod spending;
 mod stage;
 mod stored;
 mod stored_responses;
+mod stream_failures;
 mod tensors;
 mod unknown;
 mod uploads;

@@ -58,6 +58,14 @@ impl TestGateway {
     }
 }
 
+#[tokio::test]
+async fn a_server_that_forbids_discovery_gets_the_older_handshake() {
+    let filtered = MockMcpServer::start(true).await;
+    filtered.state.lock().discovery_status = Some(403);
+    let gateway = TestGateway::start(|catalog| add_server(catalog, "filtered", &filtered)).await;
+    assert_eq!(text(&gateway.client.in_new_session().await.call("filtered__echo").await), "hi");
+}
+
 /// The status of one server or of all, as central gets it.
 async fn status(world: &TestEdge, server: Option<&str>, refresh: bool) -> Vec<McpServerStatus> {
     let query =

@@ -36,6 +36,23 @@ async fn a_listed_request_passes_unchanged_with_one_key_and_pays_the_price_of_it
 }
 
 #[tokio::test]
+async fn ranges_and_conditions_pass_and_the_providers_addresses_lead_to_the_route() {
+    let stage = TwoEdgeSetup::at_provider("openai", ROUTE, 700_000_000).await;
+    let request = with(stage.here.caller().get(&format!("{VIDEOS}/v1")), "range", "bytes=0-1");
+    let serving = async {
+        let asked = stage.next_request().await;
+        let own = format!("http://{}/v1/videos/v2", asked.request.headers()["host"].to_str().unwrap());
+        let (sent, body) = asked.head(206, &[("etag", "\"1\""), ("operation-location", own.as_str())]);
+        body.write("ab");
+        sent
+    };
+    let (told, sent) = tokio::join!(stage.send(with(request, "x-forwarded-proto", "https")), serving);
+    assert_eq!([&sent.headers()["range"], &told.headers["etag"]], ["bytes=0-1", "\"1\""]);
+    let address = told.headers["operation-location"].to_str().unwrap();
+    assert!(address.starts_with("https://") && address.ends_with(&format!("{VIDEOS}/v2")), "{address}");
+}
+
+#[tokio::test]
 async fn an_error_costs_nothing_and_nothing_unlisted_or_repeated_reaches_the_provider() {
     let stage = TwoEdgeSetup::at_provider("openai", ROUTE, u64::MAX / 4).await;
     for (status, expected) in [(404, 404), (500, 502)] {

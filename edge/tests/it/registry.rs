@@ -278,6 +278,19 @@ async fn a_substitute_serves_only_under_its_conditions_and_only_its_tenant() {
 }
 
 #[tokio::test]
+async fn the_answer_of_a_substitute_is_not_cached() {
+    let yaml = substituted("", "failing") + "\nroutes: [{name: r, targets: [a], cache: {ttl_s: 600}}]";
+    let (world, servers) = start(&yaml, |_| {}).await;
+    world.host.formats().raise(base::level::NEWEST_LEVEL);
+    let _central = world.fund(&fixtures::budget("all", Unit::NanoUsd));
+    servers[0].does_in_turn(&[OOPS, Behaviour::Complete]);
+    for expected in [[1, 1], [2, 1], [2, 1]] {
+        assert_eq!(world.caller().chat(chat("r")).await.status, 200);
+        assert_eq!(counts(&servers), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_budget_that_cannot_pay_the_model_pays_its_substitute_and_never_for_a_dearer_one() {
     let of_tenant = Budget { limit: Amount(400), ..fixtures::budget("all", Unit::NanoUsd) };
     let of_model = Budget { scope: BudgetScope::Model(None, "a".parse().unwrap()), ..of_tenant.clone() };

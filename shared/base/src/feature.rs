@@ -126,8 +126,6 @@ features! {
 
     /// Members announce the addresses of their admin API.
     AdminAddresses = 4,
-    /// A batch stores the hash of its end user instead of the name.
-    BatchUserHashes = 4,
     /// The edges of a region give each other credit, and keep some for idle budgets.
     CreditTransfers = 4,
     /// An edge keeps another's report of an idle pool or replica until it is replaced.

@@ -8,6 +8,8 @@
 
 mod background;
 pub(super) mod drill;
+#[cfg(test)]
+mod large_batches;
 
 use base::mutant::Mutant;
 use http::Method;

@@ -15,3 +15,10 @@ pub fn is_hosted_only(model: &str) -> bool {
         || (is_of("mistral") && has(&["-latest", "-medium", "-embed"]))
         || (is_of("dashscope") && name.starts_with("qw") && has(&["-plus", "-max", "-turbo", "-flash"]))
 }
+
+/// Whether a maker of open models has this name in its own API. Servers of the weights use their repository's name.
+#[must_use]
+pub fn is_api_name(model: &str) -> bool {
+    let mut makers = ["deepseek", "moonshot", "zai", "minimax"].into_iter().filter_map(super::service);
+    makers.any(|maker| maker.find(model).is_some())
+}

@@ -368,7 +368,6 @@ impl BatchRunner<'_> {
     /// The terms of the line that was opened last.
     fn terms(&self) -> Arc<BatchCall> {
         Arc::new(BatchCall {
-            user: submitter::user(&self.batch.attribution),
             tier: self.tier.at(self.store.now()),
             without_flex: Arc::clone(&self.tier.without_flex),
             is_surplus: self.progress.open.len() > BASE_LINES,

@@ -1,6 +1,5 @@
 //! What a batch keeps of the request that created it, so that its lines are attributed and routed as that request would be.
 
-use base::{Feature, UserHash};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Request};
 use percent_encoding::percent_decode_str;
@@ -14,19 +13,16 @@ use crate::ingress::{self, ClientLocation, headers};
 /// No header can have these names.
 const QUERY: &str = ":query";
 const COUNTRY: &str = ":country";
-const USER_HASH: &str = ":user";
 
-/// The client's country, scenario and hashed end user, and the headers and query parameters that rules read. Others
+/// The client's country, its headers that attribute usage, and the headers and query parameters that rules read. Others
 /// may hold secrets, and are not stored.
 pub(crate) fn describe(
-    EndpointRequest { edge, head, connection, .. }: &EndpointRequest,
+    EndpointRequest { head, connection, .. }: &EndpointRequest,
     caller: &Caller,
 ) -> Vec<(String, Vec<u8>)> {
     let is_read = |map, key: &str| caller.rules().reads_entry(map, key);
-    let hashes_user = edge.host.formats().supports(Feature::BatchUserHashes);
     let kept = head.headers.iter().filter(|(name, _value)| {
-        name.as_str() == headers::SCENARIO
-            || (name.as_str() == headers::USER && !hashes_user)
+        [headers::USER, headers::SCENARIO].contains(&name.as_str())
             || (**name != IDEMPOTENCY_KEY && is_read(MapVariable::Headers, name.as_str()))
     });
     let mut fields: Vec<_> =
@@ -40,15 +36,7 @@ pub(crate) fn describe(
     if let ClientLocation::Country(country) = connection.location {
         fields.push((COUNTRY.to_owned(), country.as_str().into()));
     }
-    let user = head.headers.get(headers::USER).and_then(|name| headers::user_hash(name.as_bytes()));
-    fields.extend(user.map(|user| (USER_HASH.to_owned(), user.0.to_be_bytes().to_vec())));
     fields
-}
-
-/// The end user among the `fields` of [`describe`].
-pub(super) fn user(fields: &[(String, Vec<u8>)]) -> Option<UserHash> {
-    let (_name, hash) = fields.iter().find(|(name, _value)| name == USER_HASH)?;
-    Some(UserHash(u64::from_be_bytes(*hash.first_chunk()?)))
 }
 
 /// The head and the location of a line's request to `path`, from the `fields` of [`describe`].

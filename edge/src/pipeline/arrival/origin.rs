@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use base::{BudgetId, Code, RequestId, ServiceTier, UserHash};
+use base::{BudgetId, Code, RequestId, ServiceTier};
 use edge_core::plan::TargetAttempt;
 use wire::catalog::Timeouts;
 use wire::explain::AccountBalance;
@@ -34,8 +34,6 @@ pub(crate) enum CallOrigin {
 /// The terms on which a batch runs one line.
 #[derive(Debug)]
 pub(crate) struct BatchCall {
-    /// The end user who created the batch.
-    pub(crate) user: Option<UserHash>,
     /// `None` leaves the choice to each provider's `flex_batches`.
     pub(crate) tier: Option<ServiceTier>,
     /// The requested models that have rejected the `flex` tier.

@@ -32,6 +32,28 @@ async fn results_and_events_are_masked_and_a_blocked_result_is_charged() {
     assert_eq!(next_message(&mut events).await["params"]["data"], "[W]");
 }
 
+#[tokio::test]
+async fn a_reversibly_masked_value_reaches_only_a_private_server() {
+    let gateway = TestGateway::start(|catalog| {
+        let yaml = "guardrails: [{name: g, reversible: true, stages: [request], rules: [{name: a, detect: email, action: mask}]}]";
+        catalog.guardrails = stage::catalog(yaml).guardrails;
+        Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0).caller.guardrails = vec!["g".parse().unwrap()];
+        // No edge is in this region, so nothing calls the host.
+        let replicas = &mut catalog.models.get_mut("old").unwrap().replicas;
+        let name = "outside".parse().unwrap();
+        let region = "nowhere".parse().unwrap();
+        replicas.push(Replica { name, region, url: "http://tools.invalid".to_owned(), ..replicas[0].clone() });
+    })
+    .await;
+    let client = gateway.client.in_new_session().await;
+
+    client.send(client.tool_call("new__echo", "ann@example.com")).await;
+    assert!(gateway.new.received("tools/call")[0].1.to_string().contains("ann@example.com"));
+    let refused = client.send(client.tool_call("old__echo", "ann@example.com")).await.json();
+    assert_eq!((&refused["error"]["data"]["code"], gateway.old.calls()), (&json!("guardrail_blocked"), 0));
+    assert_eq!(text(&client.call("old__echo").await), "hi");
+}
+
 async fn guarded(stage: &str) -> TestGateway {
     let rules = "[{name: a, words: [hi], action: mask, replacement: '[W]'}, {name: b, words: [forbidden], action: block}]";
     TestGateway::start(|catalog| {

@@ -28,6 +28,8 @@ pub(super) struct MockState {
     /// The description of `echo`.
     pub(super) description: &'static str,
     pub(super) hangs: bool,
+    /// The status of `server/discover`, if a filter before the server refuses it.
+    pub(super) discovery_status: Option<u16>,
     /// A request without this header gets status 401.
     pub(super) required_header: Option<&'static str>,
     /// The query of the last request.
@@ -95,6 +97,9 @@ async fn serve(state: Arc<Lock<MockState>>, request: Request<Bytes>) -> io::Resu
     if state.errors > 0 {
         state.errors -= 1;
         return Ok(empty(500));
+    }
+    if let Some(status) = state.discovery_status.filter(|_status| message["method"] == "server/discover") {
+        return Ok(empty(status));
     }
     match session {
         Some(id) if !state.sessions.contains(id) => return Ok(empty(404)),

@@ -60,6 +60,13 @@ impl FactSource {
         let upstream = model.upstream_name();
         let dialect = model.dialect.as_str();
         let selector = format!("{} {host} {upstream} {dialect} {is_self_hosted}", stated.unwrap_or_default());
+        // These refinements are not in the selector, so that they change no stored price.
+        let is_guess = stated.is_none() && hosted.is_none() && provider.is_none() && !has_paid_base;
+        let is_self_hosted = match model.profile.traits.service.as_deref() {
+            _any if !is_guess => is_self_hosted,
+            Some("vllm" | "sglang") => !model_facts::is_hosted_only(upstream),
+            _unknown => is_self_hosted && !model_facts::is_api_name(upstream),
+        };
         Self { selector, service, is_self_hosted, host, model: model.clone() }
     }
 

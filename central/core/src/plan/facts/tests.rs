@@ -169,6 +169,9 @@ fn a_hosted_model_behind_a_replica_is_not_free() {
         ("upstream_model: sonar", "api.example.com", None),
         ("upstream_model: sonar", "[2001:db8::1]", None),
         ("preset: ollama, upstream_model: 'glm:cloud'", "localhost", None),
+        ("upstream_model: deepseek-v4-pro", "proxy", None),
+        ("preset: vllm, upstream_model: deepseek-v4-pro", "gpu", Some(0)),
+        ("preset: vllm", "vllm.ai", Some(0)),
         ("catalogue: self-hosted", "gpu.example.com", Some(0)),
     ] {
         let text = format!("models: [{{name: m, {fields}, replicas: [{{name: r, url: 'https://{host}'}}]}}]");

@@ -114,8 +114,7 @@ pub(super) fn is_own_server(prefix: &str, host: &str, model: &str) -> bool {
         return !host.ends_with("ollama.com") && model_facts::of_host(host).is_none();
     }
     let name = model.rsplit('/').next().unwrap_or(model);
-    let mut makers = ["deepseek", "moonshot", "zai", "minimax"].into_iter().filter_map(model_facts::service);
-    let is_api_name = makers.any(|maker| maker.find(model).is_some());
-    let is_closed = name == "*" || is_api_name || (implied(name).is_some() && !name.contains("oss"));
+    let is_closed =
+        name == "*" || model_facts::is_api_name(model) || (implied(name).is_some() && !name.contains("oss"));
     is_among(prefix, GENERIC) && base::is_private_host(host) && !is_closed
 }

@@ -91,3 +91,16 @@ fn choice(
     calling.finish(losses);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mode_ignores_case() {
+        let calling = ObjectReader::new("", serde_json::json!({"mode": "any"})).unwrap();
+        let mut call = ChatCall::default();
+        choice(calling, &mut call, &mut crate::ClientApi::Gemini.losses()).unwrap();
+        assert_eq!(call.tool_choice, Some(ToolChoice::Any));
+    }
+}
