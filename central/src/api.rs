@@ -21,6 +21,7 @@ mod mcp;
 mod me;
 mod objects;
 mod operators;
+mod people;
 mod presets;
 mod problems;
 mod propagation;
@@ -82,6 +83,7 @@ pub use mcp::{
 pub use me::{HeldRole, MeResponse};
 pub use objects::{ObjectChangeResponse, ObjectsResponse};
 pub use operators::{MAX_LISTED_MEMBERS, MEMBERS_HEADER, NewOperator, OperatorCertificate, OperatorRequest};
+pub use people::{OwnKeys, PeoplePage, PersonRequest, PersonRow, PersonalKey, PersonalKeysRequest};
 pub use presets::{
     CatalogueEntriesResponse, KnownModelsResponse, PresetsResponse, ServerModel, ServerModelsRequest,
     ServerModelsResponse,

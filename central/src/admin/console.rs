@@ -5,6 +5,7 @@ mod listener;
 mod login;
 mod oidc;
 mod own_key;
+mod personal_keys;
 mod session;
 mod sign_in;
 
@@ -91,4 +92,5 @@ pub(super) fn routes(routes: &mut Routes) {
     oidc::routes(routes);
     login::routes(routes);
     own_key::routes(routes);
+    personal_keys::routes(routes);
 }

@@ -22,6 +22,9 @@ pub struct MeResponse {
     pub roles: Vec<HeldRole>,
     /// The permissions that the caller has in at least one scope.
     pub permissions: Vec<String>,
+    /// The tenants in which the caller may have personal keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub personal_tenants: Vec<TenantName>,
 }
 
 /// One role in one scope.

@@ -69,7 +69,7 @@ async fn finish(
     JsonBody(request): JsonBody<api::FinishLoginRequest>,
 ) -> ApiResult<api::LoginOutcome> {
     let peer = admin.admit_login(caller)?;
-    let outcome = Box::pin(admin.finish_login(&request)).await;
+    let outcome = Box::pin(admin.finish_login(&request, peer)).await;
     if let Err(error) = &outcome {
         admin.audit.record(AuditEvent::sign_in(AuditActor::anonymous(Some(peer)), Err(&error.message())));
     }
@@ -97,7 +97,11 @@ impl AdminState {
         self.limit_sign_ins(&network(peer.ip()).to_string()).map(|()| peer)
     }
 
-    async fn finish_login(&self, request: &api::FinishLoginRequest) -> Result<api::LoginOutcome, AdminError> {
+    async fn finish_login(
+        &self,
+        request: &api::FinishLoginRequest,
+        peer: SocketAddr,
+    ) -> Result<api::LoginOutcome, AdminError> {
         // A code works once, so a node that could not store the session leaves the code to another.
         self.require_majority().await?;
         let (flow, _permit) =
@@ -119,7 +123,7 @@ impl AdminState {
                 Err(error) => return Err(failed(error)),
             }
         };
-        let principal = self.identify(&flow, &tokens).await?;
+        let principal = self.identify(&flow, &tokens, peer).await?;
         let site = self.console.site.as_ref();
         let expires_in_s = site.map_or_else(|| u64::from(DEFAULT_SESSION_S), |site| site.session.as_secs());
         let expires = self.consensus.wall().plus(Duration::from_secs(expires_in_s));

@@ -63,21 +63,27 @@ pub(crate) fn named_request(given: &str, tenant: &str) -> Result<CreateKeyReques
 
 /// As [`named_request`], for the tenant and app that the options name or imply.
 async fn owned_request(admin: &AdminClient, options: &CreateKeyArgs) -> Result<CreateKeyRequest, CliError> {
-    let tenant = match &options.tenant {
-        Some(given) => resolve_name(admin, ObjectKind::Tenant, given).await?,
-        None => implied(&objects::all(admin, ObjectKind::Tenant, "").await?, &["default", FIRST_TENANT]).ok_or_else(|| {
-            CliError::new(ExitReason::Invalid, "the key needs a tenant")
-                .hint("add --tenant with a name from `portolan tenants list`, or run `portolan tenants create NAME`")
-        })?,
-    };
+    let tenant = chosen_tenant(admin, options.tenant.as_deref()).await?;
     let app = match &options.app {
         Some(app) => app.clone(),
         None => {
-            let apps = objects::all(admin, ObjectKind::App, &format!("{tenant}/")).await?;
+            let mut apps = objects::all(admin, ObjectKind::App, &format!("{tenant}/")).await?;
+            apps.retain(|app| app.get("personal_keys").is_none());
             implied(&apps, &[]).as_deref().unwrap_or("default").parse().map_err(CliError::local)?
         }
     };
     Ok(CreateKeyRequest { app: Some(app), ..named_request(&options.name, &tenant)? })
+}
+
+/// The tenant that `--tenant` names, or that its absence implies.
+pub(super) async fn chosen_tenant(admin: &AdminClient, given: Option<&str>) -> Result<String, CliError> {
+    if let Some(given) = given {
+        return resolve_name(admin, ObjectKind::Tenant, given).await;
+    }
+    implied(&objects::all(admin, ObjectKind::Tenant, "").await?, &["default", FIRST_TENANT]).ok_or_else(|| {
+        CliError::new(ExitReason::Invalid, "the key needs a tenant")
+            .hint("add --tenant with a name from `portolan tenants list`, or run `portolan tenants create NAME`")
+    })
 }
 
 /// The name of the only object, or else the first of the `usual` names that one has.
@@ -229,8 +235,11 @@ async fn list(admin: &AdminClient, options: &ListKeysArgs) -> CliResult {
     Ok(())
 }
 
-fn table(keys: &[ApiKeyRow]) -> Table {
-    let time = |at: Option<WallMs>| at.map_or_else(|| "-".to_owned(), |at| utc(at.as_millis()));
+pub(super) fn time(at: Option<WallMs>) -> String {
+    at.map_or_else(|| "-".to_owned(), |at| utc(at.as_millis()))
+}
+
+pub(super) fn table(keys: &[ApiKeyRow]) -> Table {
     let mut table = Table::new(&[
         "name",
         "tenant",

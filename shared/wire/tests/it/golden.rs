@@ -39,6 +39,37 @@ fn missing_tokenizers() {
 }
 
 #[test]
+fn target_report() {
+    use wire::regions::{
+        FailureSample, OutcomeCounts, OutcomeSubject, ReplicaDelay, SilentModel, TargetReport,
+        UpstreamFailure,
+    };
+
+    let provider = || "p".parse().unwrap();
+    let model = || "m".parse().unwrap();
+    let upstream = Some(UpstreamFailure { status: Some(500), message: "x".to_owned(), is_of_key: true });
+    let sample = Some(FailureSample {
+        code: Code::InvalidRequest,
+        tenant: "t".parse().ok(),
+        model: Some(model()),
+        upstream,
+    });
+    let counts = OutcomeCounts { answered: 1, failed: 2, refused: 3, sample };
+    let report = TargetReport {
+        outcomes: vec![(OutcomeSubject::Hosted { provider: provider(), model: model() }, counts)],
+        silent: vec![SilentModel { provider: provider(), model: model(), silent_s: 4, has_failover: false }],
+        delays: vec![ReplicaDelay {
+            model: model(),
+            replica: "r".parse().unwrap(),
+            delay_ms: 5,
+            is_silent: true,
+        }],
+        queued: [(model(), 6)].into(),
+    };
+    golden("target-report", &report);
+}
+
+#[test]
 fn key_pauses() {
     let provider = "p".parse().unwrap();
     let key = "k".parse().unwrap();
@@ -764,6 +795,7 @@ fn all_objects() -> Vec<CatalogObject> {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         })
     };
     vec![
@@ -784,6 +816,7 @@ fn all_objects() -> Vec<CatalogObject> {
             limits: Limits { concurrency: Some(2), ..Limits::default() },
             policy: base::Since::default(),
             generation: base::Since(0),
+            personal_keys: base::Since(None),
         }),
         CatalogObject::Key(Key {
             name: "k1".parse().unwrap(),
@@ -861,5 +894,6 @@ fn soft_budget() -> CatalogObject {
         .into(),
         horizon_ms: 1,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     })
 }
