@@ -36,7 +36,7 @@ TURNS = 6
 TOOL_OUTPUT = "The test suite ran and printed one warning about an unused import in the parser. " * 14
 BATCH_LINES = 40
 BATCH_WITHIN_S = 180
-LINES_IN_FLIGHT = 8
+LINES_IN_FLIGHT = 16  # The largest window that a batch of this size reaches.
 """An edge runs at most so many lines of a batch at once."""
 EXPIRED_WITHIN_S = 30
 

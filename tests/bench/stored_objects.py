@@ -18,7 +18,7 @@ from harness.seaweedfs import SeaweedFS
 from harness.web import Json
 
 KEY, CHAT, LINES = catalog.secret(0), "/v1/chat/completions", 64
-MAX_IN_FLIGHT = 8
+MAX_IN_FLIGHT = 24  # The largest window that a batch of this size reaches.
 """The lines of one batch that an edge runs at once."""
 
 
