@@ -50,6 +50,7 @@ test("a team's admin sees its runaway key and pauses it, and the history leads t
   const surge = await atTop(ui, /research-agent .* a minute/, "runaway-key");
   assert.match(await surge.innerText(), /runs out in \d+ min/);
 
+  await addTenant(mesh, "globex");
   const stranger = await mesh.open(t, "#/problems", { link: await memberLink(mesh, "globex", "admin") });
   await stranger.page.getByText("Nothing needs attention").waitFor();
 

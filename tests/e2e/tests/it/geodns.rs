@@ -93,6 +93,8 @@ async fn an_unlisted_edge_enters_the_answers_and_its_drain_shows_to_balancers_on
     assert!(is_ready("us", "/readyz?exclude=drain HTTP/1.0").await);
     assert!(is_ready("eu", "/readyz HTTP/1.0").await);
     assert!(mesh.operate(&["status"]).unwrap().contains("us is drained"));
+    let status: serde_json::Value = mesh.operate(&["status", "--json"]).unwrap().parse().unwrap();
+    assert_eq!(status["drains"][0]["site"], "us");
 }
 
 #[tokio::test]
