@@ -55,7 +55,7 @@ test("a team's admin sees its runaway key and pauses it, and the history leads t
   await stranger.page.getByText("Nothing needs attention").waitFor();
 
   await surge.getByRole("link", { name: "Spend by the minute" }).click();
-  await ui.page.getByRole("table", { name: "Spend a minute" }).getByRole("row", { name: /costly \$[1-9]/ }).waitFor();
+  await ui.page.getByRole("table", { name: "Latest spend" }).getByRole("row", { name: /costly \$[1-9]/ }).waitFor();
   await inspect(ui, "spend-by-minute");
   await ui.go("#/problems");
   await surge.getByRole("button", { name: "Pause research-agent" }).click();

@@ -34,7 +34,7 @@ function Problem({ item }) {
   const { severity, since = 0, until, requests, command } = item;
   const link = !until && target(item);
   const period = until ? `${fmt.dateTime(since)}, for ${fmt.duration(until - since)}` : `Began ${fmt.ago(since, Math.max(now.value, since))}`;
-  const failed = requests && href("requests", { q: requests, from: since - LEAD_MS, to: until ?? now.value + LEAD_MS });
+  const failed = (requests || until) && href("requests", { q: requests ?? "-outcome:complete", from: since - LEAD_MS, to: until ?? now.value + LEAD_MS });
   return html`<li class=${until ? "" : SIGNS[severity]}>
     <span role="img" aria-label=${severity}><${Icon} name=${SIGNS[severity]} /></span>
     <div class="grow">
@@ -44,7 +44,7 @@ function Problem({ item }) {
       <div class="row">
         ${!until && command?.startsWith("portolan keys pause ") && html`<${PauseKey} row=${{ name: item.subject, state: "active" }} />`}
         ${link && html`<${Button} small href=${link[1]}><span class="clip">${link[0]}</span><//>`}
-        ${failed && html`<${Button} small icon="requests" href=${failed}>Its requests<//>`}
+        ${failed && html`<${Button} small icon="requests" href=${failed}>${requests ? "Its requests" : "Failures at that time"}<//>`}
         ${!until && command && html`<span class="problem-command"><code>${command}</code><${CopyButton} text=${command} label="Copy the command" /></span>`}
       </div>
     </div>

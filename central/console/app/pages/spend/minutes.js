@@ -6,8 +6,6 @@ import { SpendGaps, moneyIn, rowName } from "./report.js";
 
 const MINUTE = 60_000;
 const POLL = { every: 15_000 };
-/** A rate is the mean of this many minutes. */
-const RATE_MINUTES = 2;
 /** Central sorts rows by name, so the fastest are chosen from its largest page. */
 const FETCHED_ROWS = 10_000;
 const SHOWN_ROWS = 20;
@@ -18,7 +16,7 @@ export function Minutes({ selection, filters, by, title, currency }) {
   /** @type {Resource<Api.UsageReport>} */
   const minutes = useApi("/v1/usage", { ...selection, by: "minute", since: "1h" }, POLL);
   /** @type {Resource<Api.UsageReport>} */
-  const latest = useApi("/v1/usage", { ...selection, by, since: `${RATE_MINUTES}m`, limit: FETCHED_ROWS }, POLL);
+  const latest = useApi("/v1/usage", { ...selection, by, since: "5m", limit: FETCHED_ROWS }, POLL);
   /** @param {Api.UsageReport} report */
   const chart = (report) => {
     const costs = new Map(report.rows.map((row) => [Date.parse(row.values.minute ?? ""), Number(row.cost)]));
@@ -28,21 +26,18 @@ export function Minutes({ selection, filters, by, title, currency }) {
     const kept_from = Number(report.kept_from) > Number(report.since) ? report.kept_from : null;
     return html`<${SpendGaps} report=${{ ...report, kept_from }} /><${TimeChart} label="Spend per minute" kind="bars" height=${220} times=${times} series=${series} format=${money} />`;
   };
-  // Without receipts, central answers with whole hours. Its time is read from the chart's period, because the browser's may be wrong.
-  const end = Number(minutes.data?.since) + 60 * MINUTE;
-  const span = Math.max(Math.round((end - Number(latest.data?.since)) / MINUTE) || 0, RATE_MINUTES);
   const rows = latest.data?.rows.toSorted((one, other) => Number(other.cost) - Number(one.cost)).slice(0, SHOWN_ROWS);
   /** @type {Column<Api.UsageGroup>[]} */
   const columns = [
     { title, cell: (row) => rowName(row.person ?? row.values[by]) },
-    { title: "Spend a minute", align: "right", cell: (row) => money(Number(row.cost) / span) },
-    { title: "Requests a minute", align: "right", cell: (row) => fmt.rate(Number(row.calls) / span) },
+    { title: "Spend", align: "right", cell: (row) => money(row.cost) },
+    { title: "Requests", align: "right", cell: (row) => fmt.count(row.calls) },
   ];
   /** @param {Api.UsageGroup} row */
   const rowHref = (row) => row.values[by] && href("spend", { ...filters, [by]: row.values[by], view: "minutes" });
   return html`<${Loaded} source=${minutes}>${chart}<//><${LoadError} source=${latest} />
     ${rows &&
-    html`<${Section} title="Fastest in the last ${span} minutes" hint=${latest.data?.next && "Partial: add a filter"}>
-      <${Table} label="Spend a minute" empty="No spend in these minutes" ...${{ columns, rows, rowHref }} />
+    html`<${Section} title="Most spent since ${fmt.time(latest.data?.since)}" hint=${latest.data?.next && "Partial: add a filter"}>
+      <${Table} label="Latest spend" empty="No spend in these minutes" ...${{ columns, rows, rowHref }} />
     <//>`}`;
 }
