@@ -148,7 +148,7 @@ def main() -> None:
     if unknown := set(arguments.names) - set(known):
         parser.error(f"no such row or group: {', '.join(unknown)}")
     # The first process of a namespace ignores a signal that it has no handler for.
-    signal.signal(signal.SIGTERM, signal.default_int_handler if arguments.here else signal.SIG_DFL)
+    signal.signal(signal.SIGTERM, (lambda *_: sys.exit(143)) if arguments.here else signal.SIG_DFL)
     with contextlib.ExitStack() as stack:
         if arguments.here == "healthy":
             run_healthy(stack)
