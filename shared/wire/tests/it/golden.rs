@@ -208,6 +208,29 @@ fn a_clients_credential_keeps_its_bytes_and_reaches_no_older_node() {
 }
 
 #[test]
+fn personal_keys_keep_their_bytes() {
+    let terms = wire::catalog::PersonalKeys {
+        issuer: "i".parse().unwrap(),
+        everyone: true,
+        groups: vec!["g".to_owned()],
+        claims: [("c".to_owned(), vec!["v".to_owned()])].into(),
+        models: vec!["m".parse().unwrap()],
+        lifetime_s: 7,
+        paused: false,
+        removed: ["r".to_owned()].into(),
+    };
+    let person = wire::catalog::Person {
+        issuer: "i".parse().unwrap(),
+        subject: "s".to_owned(),
+        user: UserHash(5),
+        name: Some("n".to_owned()),
+        email: Some("e".to_owned()),
+        lapses: WallMs::from_millis(9),
+    };
+    golden("level-4-personal-keys", &(terms, person));
+}
+
+#[test]
 fn hosted_tools() {
     let mut uses = base::ToolUses::NONE;
     uses.set(base::HostedTool::Maps, 3);
