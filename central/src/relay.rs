@@ -14,7 +14,7 @@ use egress::Egress;
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock};
 use tokio::sync::watch;
-use wire::catalog::{Dialect, Provider};
+use wire::catalog::Provider;
 
 use crate::consensus::Consensus;
 use crate::identities::issuer_key_id;
@@ -96,10 +96,7 @@ impl ProviderRelay {
                     || model.profile.traits.engine().is_some()
             }) || catalog.providers.values().any(|provider| provider.profile.traits.engine().is_some());
         // An edge encrypts the requests of the background responses that it suspends.
-        let may_suspend = catalog
-            .models
-            .values()
-            .any(|model| model.dialect == Dialect::Responses || model.through(Dialect::Responses).is_some());
+        let may_suspend = !catalog.providers.is_empty();
         if may_salt
             || may_suspend
             || masks_reversibly
