@@ -32,6 +32,7 @@ mod mcp;
 mod members;
 mod objects;
 mod operators;
+mod people;
 mod playground;
 mod presets;
 mod propose;
@@ -89,7 +90,7 @@ pub(crate) use http::listener::serve;
 pub use http::openapi::openapi;
 pub(crate) use http::rate_limit::RateLimiter;
 use http::routes::Routes;
-pub(crate) use requests::HistogramCache;
+pub(crate) use requests::{HistogramCache, LiveSearches};
 
 /// Maximum size of a request with configuration files, in bytes. `portolan config show` prints about 140 bytes per key or
 /// budget.
@@ -124,6 +125,7 @@ pub(crate) struct AdminState {
     pub(crate) webhooks: Arc<crate::webhooks::Webhooks>,
     pub(crate) regions: Arc<RegionScheduler>,
     pub(crate) live: Arc<LiveView>,
+    pub(crate) problems: Arc<crate::problems::ProblemList>,
     /// Held while large files are parsed, which takes about thirty times their size in memory, and during
     /// `delete` and `set`.
     pub(crate) large_files: tokio::sync::Mutex<()>,
@@ -132,6 +134,7 @@ pub(crate) struct AdminState {
     /// One permit for each request that queries other nodes.
     pub(crate) fan_outs: tokio::sync::Semaphore,
     pub(crate) histograms: HistogramCache,
+    pub(crate) live_searches: LiveSearches,
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) bearers: BearerState,
     pub(crate) console: ConsoleState,
@@ -174,6 +177,7 @@ fn route_table() -> Routes {
     inspect::routes(&mut routes);
     presets::routes(&mut routes);
     keys::routes(&mut routes);
+    people::routes(&mut routes);
     budgets::routes(&mut routes);
     rollouts::routes(&mut routes);
     registration::routes(&mut routes);

@@ -1,20 +1,19 @@
 //! The live view of the mesh (`docs/design/diagnostics.md`): summaries, their event stream, and a day of history.
 //!
 //! Every node gets every edge's reports, so any node answers alone, and nothing here is replicated. A `snapshot` is a
-//! copy of the inputs, from which pure code computes `traffic`, `topology`, `models` and `attention`. Slower `checks`
-//! and the `feeds` of the event stream run only while somebody watches.
+//! copy of the inputs, from which pure code computes `traffic`, `topology` and `models`. Slower inputs come
+//! from `checks`. The `feeds` of the event stream run only while somebody watches.
 
-mod attention;
-mod checks;
-mod failures;
+pub(crate) mod checks;
 mod feeds;
 mod history;
-mod models;
-mod snapshot;
+pub(crate) mod models;
+pub(crate) mod snapshot;
+pub(crate) mod spend;
 mod summary;
 #[cfg(test)]
-mod tests;
-mod topology;
+pub(crate) mod tests;
+pub(crate) mod topology;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -22,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Mono, Name, TenantName, WallMs};
+use central_core::ReplicatedState;
 use runtime::{Host, JoinError, Lock, StopToken};
 
 use crate::api;
@@ -33,7 +33,8 @@ use feeds::Feeds;
 pub(crate) use feeds::SubscribeError;
 use history::History;
 pub(crate) use history::SeriesRange;
-use snapshot::{MeshSnapshot, RunningEdge};
+pub(crate) use snapshot::MeshSnapshot;
+use snapshot::RunningEdge;
 
 /// Interval at which the history looks for changes to mark.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,8 +42,12 @@ const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 /// How long a single summary waits for the usage store.
 const SPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a change of the configuration can be named as the cause of failures.
+const RECENT_EDITS: Duration = Duration::from_secs(3_600);
 /// The time that edges have to apply an epoch before they count as lagging.
 const EPOCH_GRACE: Duration = Duration::from_secs(5);
+/// Maximum number of open problems in a response.
+const MAX_PROBLEMS: usize = 50;
 
 /// Limits a summary's traffic and spend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,11 +63,14 @@ pub(crate) struct LiveView {
     status: StatusCollector,
     regions: Arc<RegionScheduler>,
     usage: UsageService,
+    pub(crate) spend: Lock<Arc<spend::SpendCheck>>,
     /// The node's start, or the end of its last pause.
     listening_since: Lock<Mono>,
     checks: CheckCache,
     feeds: Feeds,
     history: Lock<History>,
+    /// The open problems, which `crate::problems` keeps current.
+    pub(crate) problems: Lock<Arc<[api::AttentionItem]>>,
     stop: StopToken,
 }
 
@@ -79,10 +87,12 @@ impl LiveView {
             status: status.clone(),
             regions: Arc::clone(regions),
             usage: usage.clone(),
+            spend: Lock::default(),
             listening_since: Lock::new(status.host.now()),
             checks: CheckCache::default(),
             feeds: Feeds::default(),
             history: Lock::default(),
+            problems: Lock::default(),
             stop: stop.clone(),
         })
     }
@@ -132,7 +142,7 @@ impl LiveView {
         }
     }
 
-    fn snapshot(&self) -> MeshSnapshot {
+    pub(crate) fn snapshot(&self) -> MeshSnapshot {
         let consensus = &self.status.consensus;
         let now = self.host.now();
         let at = consensus.wall();
@@ -148,12 +158,33 @@ impl LiveView {
         });
         let listening = now.since(*self.listening_since.lock());
         let reports = self.regions.reports.lock().clone();
-        let failing_models = self.history.lock().failures.failing.clone();
+        let placed = Arc::clone(&self.regions.placed.lock());
+        let edits = consensus.read(|state| {
+            state.history().edits().take_while(|record| at.since(record.at) < RECENT_EDITS).cloned().collect()
+        });
+        let problems = Arc::clone(&self.problems.lock());
+        let nodes = consensus.read(ReplicatedState::nodes);
+        let directory = self.status.links.endpoint().directory().current();
         MeshSnapshot {
+            problems,
+            level: consensus.read(ReplicatedState::level),
+            nodes: nodes.iter().map(|node| (node.name.clone(), node.clone())).collect(),
+            awaited_edges: consensus.read(|state| state.ledger().awaited_edges().iter().cloned().collect()),
+            certificates: crate::acme::status_rows(&consensus.read(ReplicatedState::acme), at),
+            node_validity: directory
+                .issuer
+                .as_ref()
+                .map(|terms| Duration::from_secs(terms.validity_s.into())),
             usage_failure: self.status.consensus.read(|state| state.usage_store().failure.clone()),
             now,
             at,
             mesh: identity.mesh,
+            setup: snapshot::MeshSetup {
+                has_limits_per_edge: !consensus.read(|state| state.identities().shares_limits.0),
+                store_phase: consensus.read(|state| state.usage_store().progress.phase),
+                has_clickhouse_store: self.usage.clickhouse().is_some(),
+                webhooks: Vec::new(),
+            },
             node: identity.node,
             has_majority: self.status.sessions.has_quorum(),
             leader: raft.leader,
@@ -161,17 +192,24 @@ impl LiveView {
             catalog: Arc::new(catalog.with_discovered(reports.discovered(now))),
             agreed,
             due_epoch,
+            spend: Arc::clone(&self.spend.lock()),
             edges,
             reports,
             listening,
-            failing_models,
+            placed,
+            edits,
             config_problems: self.status.config_health.problems(),
             checks: self.checks.latest(),
         }
     }
 }
 
-fn millis(span: Duration) -> u64 {
+/// The first problems, and the number of the others.
+pub(crate) fn first_problems(problems: &[api::AttentionItem]) -> (Vec<api::AttentionItem>, usize) {
+    (problems.iter().take(MAX_PROBLEMS).cloned().collect(), problems.len().saturating_sub(MAX_PROBLEMS))
+}
+
+pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -5,6 +5,7 @@
 //! any key. The plaintext key never leaves [`extract_credential`]. [`verifier`] resolves a JWT to a hash that is looked up
 //! in the same way.
 
+pub(crate) mod client_credential;
 pub(crate) mod peer;
 mod rejections;
 pub(crate) mod verifier;
@@ -13,8 +14,8 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use base::{KeyHash, Mono, RegionName, WallMs};
-use edge_core::plan::{ResolvedRoute, RouteTable};
+use base::{KeyHash, Mono, RegionName, UserHash, WallMs};
+use edge_core::plan::{ModelCandidate, ResolvedRoute, RouteTable};
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use jwt::TokenErrorKind;
@@ -22,10 +23,11 @@ use percent_encoding::percent_decode_str;
 use ring::digest;
 use wire::catalog::storage::TenantStorage;
 use wire::catalog::{Model, Residency, UNKNOWN_COUNTRY};
+use wire::client_credential::{ClientCredential, ForwardedCredential};
 use wire::responses::Confinement;
 use wire::stored::ObjectOwner;
 
-use crate::ingress::headers::{AZURE_KEY_HEADER, KEY_HEADERS};
+use crate::ingress::headers::{AZURE_KEY_HEADER, GATEWAY_KEY, KEY_HEADERS};
 use crate::ingress::{CertificateRefusal, ClientLocation};
 use crate::snapshot::external::ExternalCaller;
 use crate::snapshot::resolutions::NameResolution;
@@ -61,6 +63,8 @@ pub(crate) enum AuthError {
     Paused,
     #[error("the key has expired")]
     Expired,
+    #[error("the personal key has lapsed")]
+    Lapsed,
     /// A rotation replaced the secret, and its overlap is over.
     #[error("the secret was replaced")]
     Replaced,
@@ -102,6 +106,8 @@ pub(crate) struct Caller {
     /// The first name that the call has resolved, which is nearly always its only one.
     resolution: OnceLock<Arc<NameResolution>>,
     residency: Residency,
+    /// The client's own credential for a provider.
+    pub(crate) credential: Option<Arc<ClientCredential>>,
     /// Provider ids in the call that only a grant allows.
     granted_ids: Vec<String>,
     /// Where the stored items in the call may go.
@@ -163,10 +169,17 @@ impl Caller {
             own_view: self.snapshot.own_view(&principal),
             resolution: OnceLock::new(),
             principal: Arc::new(principal),
+            credential: None,
             granted_ids: Vec::new(),
             confinements: Vec::new(),
             ..self.clone()
         }
+    }
+
+    /// The client's own credential, if `model` takes one. The model must have passed the check as a destination.
+    pub(crate) fn credential_at(&self, model: &ModelCandidate) -> Option<Box<ForwardedCredential>> {
+        let provider = model.client_provider.clone()?;
+        Some(Box::new(ForwardedCredential { provider, credential: self.credential.as_deref()?.clone() }))
     }
 
     /// Whether the call's provider ids may be sent to `model`.
@@ -226,7 +239,8 @@ impl Caller {
 
     /// The owner of the objects that the caller stores and may use, in every API.
     pub(crate) fn owner(&self) -> ObjectOwner {
-        let user = self.external.and_then(|external| Some((external.subject, external.user?)));
+        let user =
+            self.end_user().map(|user| (self.external.map_or(user.0, |external| external.subject), user));
         let id = (self.principal.tenant.clone(), self.principal.app.clone());
         let later =
             self.snapshot.catalog().apps.get(&id).filter(|app| app.generation.0 != 0).and_then(|app| {
@@ -236,9 +250,14 @@ impl Caller {
         ObjectOwner { tenant: self.principal.tenant_id.clone(), app: later.unwrap_or(id.1), user }
     }
 
-    /// Whether a token names the end user, who then owns objects apart from the app's other users.
+    /// The end user that the token or the personal key names. The client cannot name another.
+    pub(crate) fn end_user(&self) -> Option<UserHash> {
+        self.principal.person.as_ref().map(|person| person.user).or_else(|| self.external?.user)
+    }
+
+    /// Whether the credential names the end user, who then owns objects apart from the app's other users.
     pub(crate) fn is_end_user(&self) -> bool {
-        self.external.is_some_and(|external| external.user.is_some())
+        self.end_user().is_some()
     }
 
     /// Whether the providers' accounts may hold objects of another tenant, or of an earlier one of this name.
@@ -280,7 +299,11 @@ pub(crate) fn identify(
         Some(principal)
             if principal.valid_until.is_some_and(|end| wall() >= end && !base::mutant!(ExpiryIgnored)) =>
         {
-            Err(if principal.is_replaced { AuthError::Replaced } else { AuthError::Expired })
+            Err(match &principal.person {
+                Some(person) if principal.valid_until == Some(person.lapses) => AuthError::Lapsed,
+                _other if principal.is_replaced => AuthError::Replaced,
+                _other => AuthError::Expired,
+            })
         }
         Some(principal) if principal.paused && !base::mutant!(PauseIgnored) => Err(AuthError::Paused),
         Some(principal) if age > principal.max_stale => Err(AuthError::Stale),
@@ -295,12 +318,14 @@ pub(crate) fn identify(
             principal,
             snapshot,
             granted_ids: Vec::new(),
+            credential: None,
             confinements: Vec::new(),
         }),
     }
 }
 
-/// The key or token that a client sent, in a header or in the `key` parameter of `query`.
+/// The key or token that a client sent, in a header or in the `key` parameter of `query`. If [`GATEWAY_KEY`] is
+/// present, only that header counts.
 ///
 /// # Errors
 /// [`AuthError`] if it is missing, malformed or ambiguous.
@@ -308,6 +333,12 @@ pub(crate) fn extract_credential<'a>(
     headers: &HeaderMap,
     query: impl Iterator<Item = &'a str>,
 ) -> Result<Credential, AuthError> {
+    // Comparing a request's few names costs less than hashing this one.
+    if headers.keys().any(|name| name.as_str() == GATEWAY_KEY) {
+        let mut known = None;
+        headers.get_all(GATEWAY_KEY).iter().try_for_each(|key| add_key(&mut known, key.as_bytes()))?;
+        return known.ok_or(AuthError::Missing);
+    }
     let mut known = bearer(headers)?.map(credential).transpose()?;
     let mut has_protocols = false;
     for (name, value) in headers {
@@ -477,6 +508,49 @@ mod tests {
                 Ok(regions("here"))
             ]
         );
+    }
+
+    #[test]
+    fn a_personal_key_names_its_holder_and_follows_the_terms_and_the_issuer() {
+        use wire::catalog::{Catalog, Issuer, PERSONAL_APP, issuer};
+
+        let user = UserHash::of_person(&[0xff; 32]);
+        assert_eq!(user.0 >> 62, 1, "the hash of a name has the highest bit");
+        let person = serde_json::json!({"issuer": "corp", "subject": "ann", "user": user, "email": "Ann@a.example", "lapses": 100});
+        let mut base = fixtures::catalog();
+        let key = base.keys.get_mut("k1").unwrap();
+        key.app = PERSONAL_APP.parse().unwrap();
+        key.edit_lifecycle(|lifecycle| lifecycle.person.0 = serde_json::from_value(person).unwrap());
+        let mut corp = Issuer::new("corp".parse().unwrap(), String::new());
+        corp.sign_in = Some(issuer::SignIn::default());
+        base.issuers.insert(corp.name.clone(), corp);
+        let with_terms = |paused: bool, removed: &str| {
+            let mut catalog = base.clone();
+            let mut app = catalog.apps.values().next().unwrap().clone();
+            let terms = serde_json::json!({
+                "issuer": "corp", "everyone": true, "groups": [], "claims": {}, "models": ["a/*"], "lifetime_s": 1,
+                "paused": paused, "removed": [removed],
+            });
+            app.name = PERSONAL_APP.parse().unwrap();
+            app.personal_keys.0 = serde_json::from_value(terms).unwrap();
+            catalog.apps.insert((app.tenant.clone(), app.name.clone()), app);
+            catalog
+        };
+        let snapshots = snapshots();
+        let under = |catalog: Catalog, ms: u64| {
+            snapshots.install(snapshots.load().stamp(), catalog, at(0));
+            super::identify(Ok(hash(b"sk-test")), &snapshots, at(1), || WallMs::from_millis(ms))
+        };
+
+        let caller = under(with_terms(false, "bob"), 99).unwrap();
+        assert_eq!((caller.end_user(), caller.owner().user), (Some(user), Some((user.0, user))));
+        assert_eq!(["a/x", "b"].map(|name| caller.principal().may_use_model(name)), [true, false]);
+        assert_eq!(under(with_terms(true, "bob"), 0).unwrap_err(), AuthError::Paused);
+        assert_eq!(under(with_terms(false, "ann@a.example"), 0).unwrap_err(), AuthError::Revoked);
+        assert_eq!(under(with_terms(false, "bob"), 100).unwrap_err(), AuthError::Lapsed);
+        let mut denying = with_terms(false, "bob");
+        Arc::make_mut(&mut denying.issuers.get_mut("corp").unwrap().deny).subjects.insert("ann".to_owned());
+        assert_eq!(under(denying, 0).unwrap_err(), AuthError::Revoked);
     }
 
     #[test]

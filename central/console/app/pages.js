@@ -1,5 +1,5 @@
 // The pages, in the order of the navigation. Each is the default export of pages/NAME.js, loaded when it is first opened.
-import { can, isKeyHolder, isOperator } from "./lib.js";
+import { can, isKeyHolder, isOperator, me } from "./lib.js";
 
 /** @param {string} permission */
 const permits = (permission) => () => can(permission) && !isKeyHolder();
@@ -8,11 +8,13 @@ const permits = (permission) => () => can(permission) && !isKeyHolder();
 const PAGES = [
   { name: "mesh", title: "Overview", icon: "overview", group: "", visible: isOperator },
   { name: "overview", title: "Overview", group: "", visible: () => isKeyHolder() || (can("read_usage") && !isOperator()) },
+  { name: "problems", title: "Problems", icon: "warn", group: "", visible: permits("read_usage") },
   { name: "requests", title: "Requests", group: "", visible: permits("read_usage") },
   { name: "spend", title: "Spend", group: "", visible: permits("read_usage") },
   { name: "playground", title: "Playground", group: "", visible: permits("change_config") },
   { name: "tenants", title: "Teams", group: "Access", visible: permits("read_config") },
   { name: "keys", title: "Keys", icon: "key", group: "Access", visible: permits("read_config") },
+  { name: "personal", title: "My keys", icon: "key", group: "Access", visible: () => !!me.value?.personal_tenants?.length },
   { name: "budgets", title: "Budgets", group: "Access", visible: permits("read_usage") },
   { name: "models", title: "Models", group: "Gateway", visible: permits("read_config") },
   { name: "routes", title: "Routes", group: "Gateway", visible: isOperator },

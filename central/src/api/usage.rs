@@ -39,9 +39,10 @@ pub struct UsageRow {
 pub struct UsageReport {
     /// The dimensions that the totals are grouped by.
     pub by: Vec<Dimension>,
-    /// Lower bound on the calls' end time, rounded to an hour; `None` for no bound.
+    /// Lower bound on the calls' end time; `None` for no bound. The period is widened to whole hours, unless the report
+    /// is by `minute`, or covers at most an hour whose receipts are retained.
     pub since: Option<WallMs>,
-    /// Upper bound on the calls' end time, rounded to an hour; `None` for now.
+    /// Upper bound on the calls' end time; `None` for now.
     pub until: Option<WallMs>,
     /// Log entries whose receipts this node lacks and did not count. Non-zero only with `partial`.
     pub missing_entries: u64,
@@ -72,6 +73,9 @@ pub struct UsageGroup {
     /// The value of each requested dimension; `None` if the calls have none, for example no provider. Periods
     /// are RFC 3339 timestamps of their start.
     pub values: BTreeMap<Dimension, Option<String>>,
+    /// The name of the end user, if that is the holder of a personal key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<String>,
     /// The total; `cost` is in nano-dollars.
     #[serde(flatten)]
     pub total: ReceiptTotal,

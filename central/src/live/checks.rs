@@ -1,140 +1,152 @@
-//! The parts of a summary that take a request or a scan. They are refreshed only for viewers, who share the results.
+//! The inputs of a snapshot that take a request or a scan.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, NanoUsd, WallMs};
-use central_core::ReplicatedState;
-use central_core::ledger::LedgerRow;
+use base::{Feature, Mono, Name, NanoUsd, WallMs};
+use futures_util::future::join_all;
 use runtime::Lock;
 use usage_store::{Dimension, UsageFilter, UsageQuery};
-use wire::catalog::{BudgetScope, Catalog, Window};
+use wire::control::{EdgeHealth, MissingTokenizer, NodeAddr};
+use wire::dns::DnsReport;
+use wire::edge_query::EdgeQuery;
+use wire::exchange::EDGE_QUERY;
 
 use super::{LiveFilter, LiveView};
+use crate::api;
+use crate::status::{MemberViews, OwnFindings};
 use crate::usage::Freshness;
-use crate::{api, ledger_scan};
+use crate::usage::members::StoreReport;
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
-const BUDGETS_TTL: Duration = Duration::from_secs(5);
-/// A budget is low once this share of it is spent.
-const LOW_PERCENT: u64 = 90;
-/// Maximum number of low budgets that are named.
-const MAX_LOW_BUDGETS: usize = 10;
+const DNS_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval while no edge is a name server.
+const NO_DNS_INTERVAL: Duration = Duration::from_secs(20);
+const DNS_TIMEOUT: Duration = Duration::from_secs(2);
 const DAY_MS: u64 = 86_400_000;
 
 /// The latest results, and a lock per check so that only one task repeats it.
 #[derive(Debug, Default)]
-pub(super) struct CheckCache {
+pub(crate) struct CheckCache {
     results: Lock<CheckResults>,
     members_turn: tokio::sync::Mutex<()>,
-    budgets_turn: tokio::sync::Mutex<()>,
 }
 
 /// The results of the checks that have run. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CheckResults {
-    pub(super) members: Option<Arc<MemberCheck>>,
-    pub(super) budgets: Option<Arc<BudgetCheck>>,
+pub(crate) struct CheckResults {
+    /// The replies of the edges about GeoDNS.
+    pub(crate) dns: Arc<BTreeMap<Name, DnsReport>>,
+    pub(crate) members: Option<Arc<MemberCheck>>,
 }
 
 /// The central nodes' responses to a status request.
-#[derive(Debug)]
-pub(super) struct MemberCheck {
-    pub(super) at: Mono,
-    pub(super) reachable: BTreeMap<Name, bool>,
-    pub(super) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
+#[derive(Debug, Default)]
+pub(crate) struct MemberCheck {
+    pub(crate) at: Mono,
+    pub(crate) reachable: BTreeMap<Name, bool>,
+    pub(crate) findings: BTreeMap<Name, OwnFindings>,
+    pub(crate) stores: BTreeMap<Name, StoreReport>,
+    /// Whether receipts are lost, and no operator has accepted that.
+    pub(crate) has_lost_receipts: bool,
+    /// The health of the attached edges.
+    pub(crate) edges: BTreeMap<Name, EdgeHealth>,
+    pub(crate) missing_tokenizers: Vec<(Name, MissingTokenizer)>,
     /// Provider keys that a node has suspended, wholly or for some model.
-    pub(super) suspended_keys: Vec<api::KeyRow>,
-}
-
-/// The budgets that are nearly or wholly spent.
-#[derive(Debug)]
-pub(super) struct BudgetCheck {
-    pub(super) at: Mono,
-    /// Names and the percentage spent, highest first.
-    pub(super) low: Vec<(Name, u64)>,
-    /// The number of further low budgets.
-    pub(super) omitted: usize,
+    pub(crate) suspended_keys: Vec<api::KeyRow>,
 }
 
 /// The cost of the requests since midnight UTC.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SpendSample {
-    pub(super) at: Mono,
-    pub(super) cost: NanoUsd,
-    pub(super) is_partial: bool,
+pub(crate) struct SpendSample {
+    pub(crate) at: Mono,
+    pub(crate) cost: NanoUsd,
+    pub(crate) is_partial: bool,
 }
 
 impl CheckCache {
-    pub(super) fn latest(&self) -> CheckResults {
+    pub(crate) fn latest(&self) -> CheckResults {
         self.results.lock().clone()
     }
 }
 
 impl LiveView {
-    /// Repeats the checks whose results have expired. Takes a second if a central node does not answer.
-    pub(super) async fn refresh_checks(&self) {
-        futures_util::future::join(Box::pin(self.check_members()), self.check_budgets()).await;
+    /// Repeats all checks, each at its own pace, until the task is aborted.
+    pub(crate) async fn run_checks(self: Arc<Self>) {
+        let members = async {
+            while !self.stop.is_requested() {
+                Box::pin(self.refresh_checks()).await;
+                self.host.sleep(MEMBERS_TTL).await;
+            }
+        };
+        futures_util::future::join(members, Box::pin(self.follow_dns())).await;
     }
 
-    async fn check_members(&self) {
+    async fn follow_dns(&self) {
+        let query = &serde_json::to_string(&EdgeQuery::Dns).unwrap_or_default();
+        let mut interval = DNS_INTERVAL;
+        while !self.stop.is_requested() {
+            self.host.sleep(interval).await;
+            let mesh = self.snapshot();
+            let mut edges: Vec<&NodeAddr> = mesh.nodes.values().collect();
+            edges.retain(|node| {
+                Feature::ProblemEvents.exists_at(mesh.level) && mesh.current(&node.name).is_some()
+            });
+            let mut requests = Vec::new();
+            for node in edges {
+                requests.push(async move {
+                    let reply =
+                        self.status.links.request(node, &EDGE_QUERY, query, DNS_TIMEOUT).await.ok()?;
+                    Some((node.name.clone(), serde_json::from_str::<DnsReport>(&reply).ok()?))
+                });
+            }
+            let reports: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
+            let is_served = reports.values().any(|report| report.answers.is_some());
+            interval = if is_served { DNS_INTERVAL } else { NO_DNS_INTERVAL };
+            self.checks.results.lock().dns = Arc::new(reports);
+        }
+    }
+
+    /// Asks the members, unless the last result is recent. Takes a second if one does not answer.
+    pub(crate) async fn refresh_checks(&self) {
         let _turn = self.checks.members_turn.lock().await;
         if self.checks.latest().members.is_some_and(|check| self.host.now() < check.at + MEMBERS_TTL) {
             return;
         }
-        let ((mut members, mut suspended_keys), mut storage) =
-            futures_util::future::join(self.status.members_and_keys(), self.storage_problems()).await;
-        for member in &mut members {
-            member.problems.extend(storage.remove(&member.name));
-        }
+        let members = self.status.consensus.status().members;
+        let MemberViews { findings, edges, missing_tokenizers, keys: mut suspended_keys } =
+            self.status.views().await;
         suspended_keys.retain(|key| {
             key.suspended_ms.is_some() || key.models.iter().any(|model| model.suspended_ms.is_some())
         });
-        let problems = members.iter().map(|member| (member.name.clone(), member.problems.clone())).collect();
-        let reachable = members.into_iter().map(|member| (member.name, member.reachable)).collect();
-        let check = MemberCheck { at: self.host.now(), reachable, problems, suspended_keys };
+        let names = members.iter().map(|member| &member.node.name);
+        let reachable: BTreeMap<_, _> =
+            names.map(|name| (name.clone(), findings.contains_key(name))).collect();
+        let (heard, unheard): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|member| findings.contains_key(&member.node.name));
+        let mesh = self.snapshot();
+        let mut silent = mesh.silent_edges();
+        silent.extend(unheard.into_iter().map(|member| member.node.name));
+        *self.status.silent_nodes.lock() = mesh.has_listened().then_some(silent);
+        let reports = self.usage.reports(&self.status.links, &heard).await;
+        let stores =
+            heard.into_iter().zip(reports).filter_map(|(member, report)| Some((member.node.name, report?)));
+        let check = MemberCheck {
+            at: self.host.now(),
+            reachable,
+            findings,
+            stores: stores.collect(),
+            has_lost_receipts: !self.usage.unaccepted(&self.status.consensus).is_empty(),
+            edges,
+            missing_tokenizers,
+            suspended_keys,
+        };
         self.checks.results.lock().members = Some(Arc::new(check));
     }
 
-    /// The members whose usage store takes no receipts, and this one if receipts are lost.
-    async fn storage_problems(&self) -> BTreeMap<Name, api::MemberProblem> {
-        let raft = self.status.consensus.status();
-        let reports = self.usage.reports(&self.status.links, &raft.members).await;
-        let has_loss = !self.usage.unaccepted(&self.status.consensus).is_empty();
-        let problems = raft.members.into_iter().zip(reports).filter_map(|(member, report)| {
-            let (message, fix) = match report?.refusal {
-                Some(why) => (
-                    format!("The usage store of {} takes no receipts: {why}", member.node.name),
-                    "Add or free disk space. Receipts wait at the edges until a majority of stores takes them.",
-                ),
-                None if has_loss && member.id == raft.id => (
-                    "Some receipts are lost, so reports of their period fail".to_owned(),
-                    "See `portolan nodes storage show`, then run `portolan nodes storage accept-gaps`.",
-                ),
-                None => return None,
-            };
-            Some((member.node.name, api::MemberProblem { kind: api::AttentionKind::Storage, message, fix: fix.to_owned() }))
-        });
-        problems.collect()
-    }
-
-    async fn check_budgets(&self) {
-        let _turn = self.checks.budgets_turn.lock().await;
-        if self.checks.latest().budgets.is_some_and(|check| self.host.now() < check.at + BUDGETS_TTL) {
-            return;
-        }
-        let rows = ledger_scan::rows(&self.status.consensus).await;
-        let catalog = self.status.consensus.read(ReplicatedState::shared_catalog);
-        let at = self.host.now();
-        if let Ok(check) = self.host.compute(move || BudgetCheck::of(&catalog, &rows, at)).await {
-            self.checks.results.lock().budgets = Some(Arc::new(check));
-        }
-    }
-
     /// Needs no majority. `None` if the store fails.
-    pub(super) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
+    pub(crate) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
         let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
         let model = filter.model.as_ref().map(|model| (Dimension::Model, model.to_string()));
         let tenant = filter.tenant.as_ref().map(|tenant| (Dimension::Tenant, tenant.to_string()));
@@ -148,27 +160,4 @@ impl LiveView {
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
         Some(SpendSample { at, cost, is_partial: usage.missing_entries() > 0 })
     }
-}
-
-impl BudgetCheck {
-    fn of(catalog: &Catalog, rows: &[LedgerRow], at: Mono) -> Self {
-        let mut low: Vec<_> = rows.iter().filter_map(|row| low_budget(catalog, row)).collect();
-        low.sort_by_key(|(_name, percent)| Reverse(*percent));
-        let omitted = low.len().saturating_sub(MAX_LOW_BUDGETS);
-        low.truncate(MAX_LOW_BUDGETS);
-        Self { at, low, omitted }
-    }
-}
-
-/// Budgets per user and budgets that act as rate limits are exhausted routinely, so they are left out.
-fn low_budget(catalog: &Catalog, row: &LedgerRow) -> Option<(Name, u64)> {
-    let percent = (u128::from(row.spent.0) * 100).checked_div(row.limit.0.into())?;
-    let percent = u64::try_from(percent).unwrap_or(u64::MAX);
-    if !row.open || percent < LOW_PERCENT {
-        return None;
-    }
-    let budget = catalog.budgets.get(&row.name).filter(|budget| budget.id == row.budget)?;
-    let is_routine = matches!(budget.scope, BudgetScope::EachUser(..))
-        || matches!(budget.window, Window::Minute | Window::Rolling { .. });
-    (!is_routine).then(|| (row.name.clone(), percent))
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use base::{Feature, Mono, Name, Only, RegionName, WindowId};
 use central_core::events::{Condition, ConditionChange, EventCommand, Observation, WebhookState};
-use central_core::{Command, ReplicatedState};
+use central_core::{Command, CommandReply, ReplicatedState};
 use wire::catalog::Catalog;
 
 use super::Webhooks;
-use super::conditions::{Comparison, RegionHealth, Timers};
+use super::conditions::{Comparison, RegionHealth, Timers, removed_region};
 use super::users::{self, UserComparison};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -102,10 +102,10 @@ impl Webhooks {
     }
 
     /// `recorded` is the state that the changes were found against.
-    async fn commit_changes(&self, recorded: &WebhookState, changes: Vec<ConditionChange>) {
+    pub(crate) async fn commit_changes(&self, recorded: &WebhookState, changes: Vec<ConditionChange>) {
         let consensus = &self.mesh.consensus;
-        let endpoints: BTreeSet<Name> = self.current().into_iter().map(|endpoint| endpoint.name).collect();
-        let has_new_endpoint = endpoints.iter().any(|name| !recorded.endpoints.contains_key(name));
+        let has_new_endpoint =
+            self.current().iter().any(|endpoint| !recorded.endpoints.contains_key(&endpoint.name));
         if changes.is_empty() && !has_new_endpoint && !recorded.has_expired(consensus.wall()) {
             return;
         }
@@ -113,9 +113,38 @@ impl Webhooks {
         if consensus.read_index().await.is_err() || !consensus.is_leader() {
             return;
         }
+        self.queue(recorded, changes).await;
+    }
+
+    /// Proposes `changes` from any member. Returns whether they are void, because `recorded` was outdated.
+    pub(crate) async fn queue(&self, recorded: &WebhookState, changes: Vec<ConditionChange>) -> bool {
+        let endpoints = self.current().into_iter().map(|endpoint| endpoint.name).collect();
         let command = EventCommand::Observe(Observation { base: recorded.version, endpoints, changes });
-        if let Err(error) = consensus.propose(Command::Events(Only(Box::new(command)))).await {
-            tracing::debug!(%error, "failed to commit the events of webhooks");
+        let reply = self.mesh.consensus.propose(Command::Events(Only(Box::new(command)))).await;
+        let reply =
+            reply.inspect_err(|error| tracing::debug!(%error, "failed to commit the events of webhooks"));
+        matches!(reply, Ok(CommandReply::Superseded))
+    }
+
+    /// The regions that have edges, and are not recorded as lost.
+    pub(crate) fn known_regions(&self) -> BTreeSet<RegionName> {
+        self.mesh.consensus.read(|state| {
+            let recorded = &state.events().webhooks.conditions;
+            let regions = state.registry().expected_edges().map(|(_name, edge)| edge.region.clone());
+            regions.filter(|region| !recorded.contains_key(&Condition::RegionLost(region.clone()))).collect()
+        })
+    }
+
+    /// Reports those regions of `before` that a recovery has removed. No leader saw them fail.
+    pub(crate) async fn report_removed(&self, before: &BTreeSet<RegionName>) {
+        let consensus = &self.mesh.consensus;
+        while !self.current().is_empty() && consensus.read_index().await.is_ok() {
+            let recorded = consensus.read(|state| state.events().webhooks.clone());
+            let mut changes: Vec<_> = before.difference(&self.known_regions()).map(removed_region).collect();
+            changes.retain(|change| !recorded.conditions.contains_key(&change.condition));
+            if changes.is_empty() || !self.queue(&recorded, changes).await {
+                return;
+            }
         }
     }
 

@@ -9,7 +9,7 @@ pub mod headers;
 mod large;
 pub(crate) mod mcp;
 pub(crate) mod opaque;
-mod passthrough;
+pub mod passthrough;
 pub(crate) mod prepared;
 mod receive;
 pub(crate) mod request;
@@ -32,7 +32,7 @@ use crate::call::events::UpstreamEvents;
 use crate::call::opaque::OpaqueStream;
 use crate::call::source::{AttemptTimeouts, BodySource, BodySourceParts, DeadlineTimer};
 use crate::capture::ExchangeRecorder;
-use crate::credential::{AccessTokenError, RequestAuth};
+use crate::credential::{AccessTokenError, RequestAuth, client};
 use crate::forward::errors::{error_message, fault_message};
 use crate::pool::EgressState;
 use crate::pool::instance::InstancePermit;
@@ -342,6 +342,8 @@ impl UpstreamAttempt<'_> {
             Box::pin(self.send_mcp(&permit, &mut timer, progress)).await
         } else if let wire::call::CallPurpose::Background(mode) = &self.call.purpose.0 {
             Box::pin(self.send_in_background(mode.0, &permit, &mut timer, progress)).await
+        } else if let wire::call::CallPurpose::Resumption(response) = &self.call.purpose.0 {
+            Box::pin(self.resume(&response.0.id, &permit, progress)).await
         } else {
             self.send_authenticated(&permit, &mut timer, progress).await
         };
@@ -383,13 +385,17 @@ impl UpstreamAttempt<'_> {
         } else {
             Err(Box::pin(self.read_error_response(source, status, &parts.headers)).await)
         };
-        let content = content.map_err(|miss| miss.scrubbed(auth.as_ref()))?;
+        let mut content = content.map_err(|miss| miss.scrubbed(auth.as_ref()))?;
         let mut headers = headers::for_caller(&parts.headers, &instance.spec.profile.response);
         if is_unread {
             passthrough::copy_headers(&parts.headers, &mut headers);
+            passthrough::redirect_to_route(&mut headers, &instance.spec.origin, self.call.model.as_str());
         }
         if let Some(metadata) = self.binary_metadata(&parts.headers) {
             headers.insert(dialect::openai::extension::METADATA_HEADER, metadata.clone());
+        }
+        if self.call.credential.is_some() {
+            client::copy_quota_headers(&parts.headers, &mut headers);
         }
         if self.call.is_verification() {
             verification::add_announced_limits(&parts.headers, &mut headers, self.shared.host.wall());
@@ -399,6 +405,9 @@ impl UpstreamAttempt<'_> {
         }
         if let Some(auth) = &auth {
             auth.remove_secret_headers(&mut headers);
+        }
+        if let ResponseContent::Events(events) = &mut content {
+            events.auth = auth;
         }
         Ok(AttemptResponse { status, headers, content })
     }

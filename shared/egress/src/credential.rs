@@ -1,5 +1,6 @@
 //! Upstream credentials and how they are applied to requests. Secrets never appear in logs or in responses to clients.
 
+pub(crate) mod client;
 mod identity;
 mod token;
 mod user;
@@ -43,6 +44,12 @@ pub(crate) struct RequestAuth {
     credential: Credential,
     /// Set for schemes that use access tokens.
     token: Option<Arc<str>>,
+}
+
+impl fmt::Debug for RequestAuth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RequestAuth(..)")
+    }
 }
 
 impl Credential {
@@ -132,6 +139,7 @@ impl RequestAuth {
     pub(crate) fn header(&self, dialect: Dialect) -> Option<(&str, String)> {
         let (name, prefix) = match &self.credential.0.auth {
             Auth::Query { .. }
+            | Auth::Client(_)
             | Auth::Hmac(_)
             | Auth::Sigv4(_)
             | Auth::Identity(base::Only(CloudIdentity::Aws(_))) => return None,

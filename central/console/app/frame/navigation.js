@@ -1,6 +1,6 @@
 // The sidebar, which is a top bar with a menu on narrow screens.
 import { html, useEffect, useState } from "../vendor.js";
-import { fmt, href, isKeyHolder, isOperator, me, now, readOnlyReason, theme, toggleTheme, useLive } from "../lib.js";
+import { can, fmt, href, isKeyHolder, isOperator, me, now, readOnlyReason, theme, toggleTheme, useLive } from "../lib.js";
 import { visiblePages } from "../pages.js";
 import { Button, Icon, Status } from "../ui.js";
 import { paletteOpen } from "./palette.js";
@@ -19,7 +19,7 @@ export function Navigation({ current, onSkip }) {
       <a class="brand" href="#/"><img src="icon.svg" alt="" width="26" height="26" />Portolan</a>
       <${Button} class="menu" kind="quiet" icon=${open ? "close" : "menu"} label="Menu" aria-expanded=${open} onClick=${() => setOpen(!open)} />
     </div>
-    ${!isKeyHolder() &&
+    ${can("read_config") &&
     html`<button type="button" class="find" aria-keyshortcuts="Control+K" onClick=${() => (setOpen(false), (paletteOpen.value = true))}>
       <${Icon} name="search" /><span class="grow">Find</span><kbd aria-hidden="true">${/Mac/.test(navigator.userAgent) ? "⌘K" : "Ctrl K"}</kbd>
     </button>`}
@@ -41,9 +41,11 @@ function MeshHealth() {
     return () => void (readOnlyReason.value = "");
   }, [reason]);
   if (!summary || stale) return html`<div class="mesh-health"><${Status} tone=${summary || error ? "warn" : "idle"}>${summary || error ? "No live data" : "Connecting"}<//></div>`;
-  const problems = summary.attention.length + summary.attention_omitted;
-  const tone = summary.attention[0]?.severity === "critical" ? "bad" : problems ? "warn" : "ok";
-  return html`<a class="mesh-health" href=${href("mesh")}>
+  const incidents = summary.attention.filter(({ severity }) => severity !== "notice");
+  // Notices come last, so only notices are omitted after one.
+  const problems = incidents.length + (incidents.length === summary.attention.length ? summary.attention_omitted : 0);
+  const tone = incidents.some(({ severity }) => severity === "critical") ? "bad" : problems ? "warn" : "ok";
+  return html`<a class="mesh-health" href=${href("problems")}>
     <${Status} tone=${tone}>${problems ? fmt.plural(problems, "problem") : "No problems"}<//>
     ${summary.regions.length > 1 && html`<span class="muted small clip">${summary.mesh} · ${fmt.plural(summary.regions.length, "region")}</span>`}
   </a>`;

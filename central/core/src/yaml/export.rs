@@ -26,7 +26,8 @@ pub fn export(catalog: &Catalog) -> Value {
 }
 
 /// Like [`object`], with its owner and the fields that `catalog` stores as other objects.
-pub(crate) fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
+#[must_use]
+pub fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
     let form = match one {
         CatalogObject::Provider(provider) => with_limits(catalog, provider, object(one)),
         _other => object(one),
@@ -110,6 +111,13 @@ fn budget_json(budget: &Budget) -> Value {
     });
     if let (Value::Object(form), Value::Object(rest)) = (&mut form, rest) {
         form.extend(rest);
+        if !budget.user_limits.is_empty() {
+            let limits = budget
+                .user_limits
+                .iter()
+                .map(|(user, limit)| (user.to_string(), amount(budget.unit, *limit)));
+            form.insert("user_limits".to_owned(), limits.collect());
+        }
     }
     form
 }

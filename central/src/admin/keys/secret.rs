@@ -13,13 +13,13 @@ const PREFIX: &str = "sk-portolan-";
 const MAX_ID_CHARS: usize = 128;
 
 /// A new secret. It has no `Debug`, so that it reaches no log.
-pub(super) struct GeneratedSecret {
+pub(in crate::admin) struct GeneratedSecret {
     text: String,
     stored: NewSecret,
 }
 
 impl GeneratedSecret {
-    pub(super) fn new(host: &Host) -> Self {
+    pub(in crate::admin) fn new(host: &Host) -> Self {
         Self::of_bits(host.random_u128(), host.random_u128())
     }
 
@@ -31,12 +31,12 @@ impl GeneratedSecret {
         Self { text, stored: NewSecret { hash, hint: format!("{:04x}", checksum & 0xffff) } }
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub(in crate::admin) fn text(&self) -> &str {
         &self.text
     }
 
     /// The parts that central keeps.
-    pub(super) const fn stored(&self) -> &NewSecret {
+    pub(in crate::admin) const fn stored(&self) -> &NewSecret {
         &self.stored
     }
 }

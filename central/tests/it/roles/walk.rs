@@ -35,7 +35,7 @@ const OF_EVERY_ROLE: [&str; 3] = ["authenticated", "read_config", "read_usage"];
 const READS_WITH_A_BODY: [&str; 1] = ["/v1/route/explain"];
 
 /// The permission of each route below a path, for reads and for writes. These have no tenant filter, or issue credentials.
-const BY_PREFIX: [(&str, &str, &str); 20] = [
+const BY_PREFIX: [(&str, &str, &str); 21] = [
     ("/v1/backup", "administer", "administer"),
     ("/v1/captures", "administer", "administer"),
     ("/v1/dns", "read_mesh", "operate"),
@@ -54,6 +54,7 @@ const BY_PREFIX: [(&str, &str, &str); 20] = [
     ("/v1/placement", "read_mesh", "operate"),
     ("/v1/verify", "operate", "operate"),
     ("/v1/edges", "read_mesh", "correct_ledger"),
+    ("/v1/problems", "read_usage", "read_usage"),
     ("/v1/live", "read_mesh", "read_mesh"),
     ("/metrics", "read_mesh", "read_mesh"),
 ];

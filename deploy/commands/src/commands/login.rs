@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central::api::{MeResponse, SignInIssuer, SignInResponse, SignedOut};
+use central::api::{ChangeResponse, MeResponse, SignInIssuer, SignInResponse, SignedOut};
 use runtime::Host;
 use serde_json::json;
 
@@ -19,24 +19,36 @@ use crate::{environment, node, out};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn login(options: &LoginArgs) -> CliResult {
+    let me = node::block_on(async { Ok(start_session(options).await?.1) })?;
+    if options.report.json {
+        return print_json(&me);
+    }
+    whoami::lines(&me).into_iter().for_each(out::line);
+    Ok(())
+}
+
+/// Signs in and saves the session. Returns a client with that session, and its user.
+pub(super) async fn start_session(options: &LoginArgs) -> Result<(AdminClient, MeResponse), CliError> {
     let target = LoginTarget::select(options.name.as_ref(), &options.report.reach, &environment::variable)?;
     let host = environment::node_host();
     let connect =
         |bearer| AdminClient::without_certificate(&host, &target.admin, target.ca.as_deref(), bearer);
-    let (session, me) = node::block_on(async {
-        let admin = connect(Bearer::None)?.with_timeout(RESPONSE_TIMEOUT);
-        let SignInResponse { issuers } = admin.get("/v1/sign-in").await?;
-        let session =
-            Box::pin(sign_in(&host, &admin, choose(&issuers, options.issuer.as_ref())?, options)).await?;
-        let me = connect(Bearer::Fixed(session.access_token.clone()))?.get::<MeResponse>("/v1/me").await;
-        let me = me.map_err(|error| match error.has_reason(ExitReason::Refused) && !session.is_brokered() {
-            true => CliError::new(ExitReason::Refused, "central refused the issuer's access token").hint(
-                "it must be a JWT for `sign_in.audience`; an admin finds the reason with `portolan audit list --category sign_in`",
-            ),
-            false => error,
-        })?;
-        Ok((session, me))
+    let admin = connect(Bearer::None)?.with_timeout(RESPONSE_TIMEOUT);
+    let SignInResponse { issuers } = admin.get("/v1/sign-in").await?;
+    let session =
+        Box::pin(sign_in(&host, &admin, choose(&issuers, options.issuer.as_ref())?, options)).await?;
+    let admin = connect(Bearer::Fixed(session.access_token.clone()))?;
+    let me = admin.get::<MeResponse>("/v1/me").await;
+    let me = me.map_err(|error| match error.has_reason(ExitReason::Refused) && !session.is_brokered() {
+        true => CliError::new(ExitReason::Refused, "central refused the issuer's access token").hint(
+            "it must be a JWT for `sign_in.audience`; an admin finds the reason with `portolan audit list --category sign_in`",
+        ),
+        false => error,
     })?;
+    // Central takes no part in such a sign-in.
+    if !session.is_brokered() && !me.personal_tenants.is_empty() {
+        admin.post::<ChangeResponse>("/v1/me/renewal", &json!({})).await?;
+    }
     let name = target.name.clone();
     let is_short = session.refresh_token.is_none() && !session.is_brokered();
     target.store(session)?;
@@ -49,11 +61,7 @@ pub(crate) fn login(options: &LoginArgs) -> CliResult {
     if environment::variable(crate::context::TOKEN).is_some() {
         out::stderr_line("warning: PORTOLAN_TOKEN is set and overrides the session");
     }
-    if options.report.json {
-        return print_json(&me);
-    }
-    whoami::lines(&me).into_iter().for_each(out::line);
-    Ok(())
+    Ok((admin, me))
 }
 
 async fn sign_in(

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Code, KeyHash, RequestId};
+use base::{Code, KeyHash, RequestId, ServiceTier};
 use bytes::Bytes;
 use dialect::canon::{ConversionError, ObjectReader};
 use dialect::{ClientApi, ClientFormat};
@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 use wire::catalog::Operation;
 use wire::stored::ObjectOwner;
 
+use super::content::Checksums;
 use super::locate::new_id;
 use super::store::{MIN_ACCOUNTED_BYTES, RETENTION_S, StoredEntry, StoredObject};
 use super::{StoredObjects, files, leases, runner};
@@ -47,6 +48,9 @@ pub(crate) struct BatchRequest {
     #[serde(rename = "kept_s")]
     pub(super) retention_s: u64,
     metadata: Option<Map<String, Value>>,
+    /// `None` leaves the tier to each provider's settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) service_tier: Option<ServiceTier>,
 }
 
 /// The stored state of one batch.
@@ -105,6 +109,8 @@ pub(super) struct ResultFile {
     pub(super) id: String,
     pub(super) lines: u64,
     pub(super) bytes: u64,
+    #[serde(default)]
+    pub(super) checksums: Checksums,
     /// In a bucket, the last of those bytes, which are in no part yet.
     #[serde(skip)]
     pub(super) tail: Bytes,
@@ -140,10 +146,18 @@ impl BatchRequest {
         if metadata.iter().flat_map(Map::values).any(|note| !note.is_string()) {
             return Err(ConversionError::new("metadata", "must hold strings only"));
         }
+        let service_tier = match fields.string("service_tier")?.as_deref() {
+            None | Some("auto") => None,
+            Some("flex") => Some(ServiceTier::Flex),
+            Some("default") => Some(ServiceTier::Standard),
+            Some(_other) => {
+                return Err(ConversionError::new("service_tier", "must be flex, default or auto"));
+            }
+        };
         if let Some(unknown) = fields.into_remaining().keys().next() {
             return Err(ConversionError::new(unknown, "is not a field of a batch; remove it"));
         }
-        let order = Self { input_file_id, endpoint, hours, retention_s, metadata };
+        let order = Self { input_file_id, endpoint, hours, retention_s, metadata, service_tier };
         order.call_target().map(|_known| order).ok_or_else(|| {
             ConversionError::new(
                 "endpoint",
@@ -205,7 +219,7 @@ pub(super) async fn submit(
     let _changing = store.lock_changes().await;
     store.find(&owner, files::PREFIX, &order.input_file_id)?;
     store.check_unmoved(&order.input_file_id)?;
-    let siblings = if store.bucket.is_some() { objects.edge.responses.peers.siblings("").len() } else { 0 };
+    let siblings = if store.bucket().is_some() { objects.edge.responses.peers.siblings("").len() } else { 0 };
     let running = store.running();
     if running.len() >= MAX_RUNNING.0 * (1 + siblings)
         || running.iter().filter(|entry| entry.owner.tenant == owner.tenant).count() >= MAX_RUNNING.1

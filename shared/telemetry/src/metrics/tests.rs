@@ -53,6 +53,7 @@ async fn a_central_node_keeps_every_released_series() {
     central.issuers.record_fetch(&name, true);
     central.issuers.set_expiries([(&name, DATE)].into_iter());
     central.events.record_webhook_attempt(&name, false);
+    central.events.set_problems("clock", "warning", 1);
     central.events.set_webhook_queue(&name, 2, 3);
     record_shared(&central.certificates, &central.recalls, &central.keys, &central.acme);
     number(
@@ -143,6 +144,7 @@ fn record_calls(edge: &EdgeMetrics) {
 fn record_features(edge: &EdgeMetrics) {
     let (name, model) = names();
     edge.geo.record_connection(None);
+    edge.geo.requests(None).inc();
     edge.geo.queries("answered").inc();
     edge.geo.set_edge_state("e", true, 500);
     edge.store.set_size("ids", 2, 3);

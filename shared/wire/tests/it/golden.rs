@@ -39,6 +39,37 @@ fn missing_tokenizers() {
 }
 
 #[test]
+fn target_report() {
+    use wire::regions::{
+        FailureSample, OutcomeCounts, OutcomeSubject, ReplicaDelay, SilentModel, TargetReport,
+        UpstreamFailure,
+    };
+
+    let provider = || "p".parse().unwrap();
+    let model = || "m".parse().unwrap();
+    let upstream = Some(UpstreamFailure { status: Some(500), message: "x".to_owned(), is_of_key: true });
+    let sample = Some(FailureSample {
+        code: Code::InvalidRequest,
+        tenant: "t".parse().ok(),
+        model: Some(model()),
+        upstream,
+    });
+    let counts = OutcomeCounts { answered: 1, failed: 2, refused: 3, sample };
+    let report = TargetReport {
+        outcomes: vec![(OutcomeSubject::Hosted { provider: provider(), model: model() }, counts)],
+        silent: vec![SilentModel { provider: provider(), model: model(), silent_s: 4, has_failover: false }],
+        delays: vec![ReplicaDelay {
+            model: model(),
+            replica: "r".parse().unwrap(),
+            delay_ms: 5,
+            is_silent: true,
+        }],
+        queued: [(model(), 6)].into(),
+    };
+    golden("target-report", &report);
+}
+
+#[test]
 fn key_pauses() {
     let provider = "p".parse().unwrap();
     let key = "k".parse().unwrap();
@@ -159,6 +190,44 @@ fn the_forwarding_to_mcp_servers_keeps_its_bytes() {
     };
     let caller = wire::call::McpCaller { headers: vec![pair], token: Some((OnBehalfOf, "t".to_owned())) };
     golden("level-3-mcp", &(settings, caller, Exchange));
+}
+
+#[test]
+fn a_clients_credential_keeps_its_bytes_and_reaches_no_older_node() {
+    use wire::client_credential::CredentialHeader::{Azure, Bearer, Dialect};
+    use wire::client_credential::{ClientCredential, ForwardedCredential};
+
+    let account = vec![("a".to_owned(), "b".to_owned())];
+    let credential = ClientCredential { header: Bearer, secret: "s".to_owned(), account };
+    let sent = ForwardedCredential { provider: "p".parse().unwrap(), credential };
+    let auth = Auth::Client(base::Only(()));
+    assert!(wire::codec::encode_at(&auth, 3).is_err());
+    golden("level-4-client-credential", &(auth, sent.clone(), Dialect, Azure));
+    let head = CallHead { credential: Some(Box::new(sent)).into(), ..call_head() };
+    assert_eq!(wire::codec::encode_at(&head, 3).unwrap(), wire::codec::encode_at(&call_head(), 3).unwrap());
+}
+
+#[test]
+fn personal_keys_keep_their_bytes() {
+    let terms = wire::catalog::PersonalKeys {
+        issuer: "i".parse().unwrap(),
+        everyone: true,
+        groups: vec!["g".to_owned()],
+        claims: [("c".to_owned(), vec!["v".to_owned()])].into(),
+        models: vec!["m".parse().unwrap()],
+        lifetime_s: 7,
+        paused: false,
+        removed: ["r".to_owned()].into(),
+    };
+    let person = wire::catalog::Person {
+        issuer: "i".parse().unwrap(),
+        subject: "s".to_owned(),
+        user: UserHash(5),
+        name: Some("n".to_owned()),
+        email: Some("e".to_owned()),
+        lapses: WallMs::from_millis(9),
+    };
+    golden("level-4-personal-keys", &(terms, person));
 }
 
 #[test]
@@ -462,6 +531,7 @@ fn to_central() -> Vec<ToCentral> {
             open_files: None.into(),
             unknown_counters: Vec::new().into(),
             oldest_write_age_s: 0.into(),
+            certificates: wire::control::CertificateExpiries::default().into(),
         }),
         ToCentral::Bye,
     ]
@@ -588,12 +658,14 @@ fn call_head() -> CallHead {
         keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
+        batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
         may_retain: base::Since::default(),
+        credential: base::Since::default(),
         purpose: base::Since::default(),
     }
 }
@@ -616,6 +688,7 @@ fn tail() -> CallTail {
         hops: vec![hop(Err(Code::UpstreamUnreachable)), hop(Ok(200))],
         unreported_bytes: base::Since(None),
         unknown_counters: Vec::new().into(),
+        reason: None.into(),
     }
 }
 
@@ -745,6 +818,7 @@ fn all_objects() -> Vec<CatalogObject> {
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
+            user_limits: base::Since::default(),
         })
     };
     vec![
@@ -765,6 +839,7 @@ fn all_objects() -> Vec<CatalogObject> {
             limits: Limits { concurrency: Some(2), ..Limits::default() },
             policy: base::Since::default(),
             generation: base::Since(0),
+            personal_keys: base::Since(None),
         }),
         CatalogObject::Key(Key {
             name: "k1".parse().unwrap(),
@@ -842,5 +917,6 @@ fn soft_budget() -> CatalogObject {
         .into(),
         horizon_ms: 1,
         credit: base::Since::default(),
+        user_limits: base::Since::default(),
     })
 }

@@ -50,10 +50,12 @@ async fn the_live_view_follows_demo_traffic_through_a_lost_region_and_a_lost_maj
 
     kill(mesh.node("central-ap").pid);
     let summary = wait_for(&mesh, "traffic without a majority", "/v1/live", |summary| {
-        summary["has_majority"] == false && summary["totals"]["rate"].as_f64() > Some(0.0)
+        summary["has_majority"] == false
+            && summary["attention"][0]["kind"] == "no_majority"
+            && summary["totals"]["rate"].as_f64() > Some(0.0)
     })
     .await;
-    assert_eq!(summary["attention"][0]["kind"], "no_majority", "{summary}");
+    assert_eq!(summary["leader"], Value::Null, "{summary}");
 }
 
 /// Asks `central-eu` until its response `is_wanted`.

@@ -45,7 +45,7 @@ impl FactSource {
         // An adapter must not be a free way to a base that has a price.
         let base = model.policy.lora.as_ref().and_then(|lora| catalog.models.get(&lora.base));
         let has_paid_base = base.and_then(|base| base.price.as_ref()).is_some_and(|price| *price != free());
-        let is_local = hosts.iter().all(|host| model_facts::is_private_host(host))
+        let is_local = hosts.iter().all(|host| base::is_private_host(host))
             && !model_facts::is_hosted_only(model.upstream_name());
         let is_ollama_cloud =
             has_cloud_tag(model.upstream_name()) || hosts.iter().any(|host| host.ends_with("ollama.com"));
@@ -60,6 +60,13 @@ impl FactSource {
         let upstream = model.upstream_name();
         let dialect = model.dialect.as_str();
         let selector = format!("{} {host} {upstream} {dialect} {is_self_hosted}", stated.unwrap_or_default());
+        // These refinements are not in the selector, so that they change no stored price.
+        let is_guess = stated.is_none() && hosted.is_none() && provider.is_none() && !has_paid_base;
+        let is_self_hosted = match model.profile.traits.service.as_deref() {
+            _any if !is_guess => is_self_hosted,
+            Some("vllm" | "sglang") => !model_facts::is_hosted_only(upstream),
+            _unknown => is_self_hosted && !model_facts::is_api_name(upstream),
+        };
         Self { selector, service, is_self_hosted, host, model: model.clone() }
     }
 

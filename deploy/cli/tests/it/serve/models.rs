@@ -10,9 +10,9 @@ fn a_new_model_is_served_at_an_estimate_until_a_catalogue_prices_it() {
     let key = word_after(&printed, "Key: ");
     assert_eq!(send(&gateway, key, "gpt-99").0, 200);
     until(|| stderr(&site.run("usage --by model")).contains("for lack of a price or of reported usage: 1"));
-    assert!(
+    until(|| {
         String::from_utf8_lossy(&site.run("doctor").stdout).contains("openai/gpt-99 has no listed price")
-    );
+    });
 
     let write = |input: &str| {
         let entry = format!(
@@ -112,4 +112,15 @@ fn bedrock_embeds_a_list_of_texts_in_order_and_bills_them_all() {
     let lengths = [0, 1, 2].map(|at| answer["data"][at]["embedding"][0].as_f64());
     assert_eq!(lengths, [3.0, 1.0, 2.0].map(Some), "{response}");
     until(|| site.json("budgets --json")["budgets"][0]["spent"] == 6_000);
+}
+
+#[test]
+fn a_short_period_is_exact_and_a_report_states_its_period() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    assert_eq!(send(&gateway, word_after(&printed, "Key: "), "gpt-5-mini").0, 200);
+    until(|| site.json("usage --by minute --json")["rows"][0]["calls"] == 1);
+    until(|| site.json("usage --by key --since 1s --json")["rows"][0].is_null());
+    assert_eq!(site.json("usage --by key --since 30m --json")["rows"][0]["calls"], 1);
+    assert!(stderr(&site.run("usage --by key --since 2h")).contains(":00:00Z until now"));
 }

@@ -67,7 +67,7 @@ fn choice(
 ) -> Result<(), ConversionError> {
     let names = calling.strings("allowedFunctionNames")?;
     let place = calling.path("mode");
-    match calling.string("mode")?.as_deref() {
+    match calling.string("mode")?.map(|mode| mode.to_ascii_uppercase()).as_deref() {
         None | Some("MODE_UNSPECIFIED") => {}
         Some("AUTO") => call.tool_choice = Some(ToolChoice::Auto),
         Some("NONE") => call.tool_choice = Some(ToolChoice::None),
@@ -90,4 +90,17 @@ fn choice(
     }
     calling.finish(losses);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mode_ignores_case() {
+        let calling = ObjectReader::new("", serde_json::json!({"mode": "any"})).unwrap();
+        let mut call = ChatCall::default();
+        choice(calling, &mut call, &mut crate::ClientApi::Gemini.losses()).unwrap();
+        assert_eq!(call.tool_choice, Some(ToolChoice::Any));
+    }
 }
