@@ -20,6 +20,8 @@ use crate::usage::Freshness;
 use crate::usage::members::StoreReport;
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
+/// A node whose last packet is more recent is busy, and not cut off.
+const MIN_SILENCE: Duration = Duration::from_secs(2);
 const DNS_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while no edge is a name server.
 const NO_DNS_INTERVAL: Duration = Duration::from_secs(20);
@@ -128,6 +130,7 @@ impl LiveView {
         let mesh = self.snapshot();
         let mut silent = mesh.silent_edges();
         silent.extend(unheard.into_iter().map(|member| member.node.name));
+        silent.retain(|node| self.status.links.live(node).is_none_or(|link| link.silence() >= MIN_SILENCE));
         *self.status.silent_nodes.lock() = mesh.has_listened().then_some(silent);
         let reports = self.usage.reports(&self.status.links, &heard).await;
         let stores =

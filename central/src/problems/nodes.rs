@@ -19,6 +19,8 @@ pub(super) const RESTART_TIME: Duration = Duration::from_secs(30);
 pub(super) const ELECTION_TIME: Duration = Duration::from_secs(5);
 /// The time in which all nodes notice a loss or a return.
 const NOTICE_TIME: Duration = Duration::from_secs(15);
+/// A report that is missing for less may be late because its edge is busy.
+const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 /// The nodes that this one hears, each with those that it does not hear.
 struct Witnesses<'a> {
@@ -49,7 +51,7 @@ pub(super) fn find(mesh: &MeshSnapshot) -> Vec<Finding> {
     }
     for (name, edge) in &mesh.edges {
         findings.extend(lagging_edge(mesh, name, &edge.region));
-        if mesh.is_overdue(name) {
+        if mesh.is_overdue(name) && !(witnesses.is_running(name) && witnesses.has_reported(name)) {
             let finding = Finding::new(
                 AttentionKind::EdgeSilent,
                 name,
@@ -166,6 +168,17 @@ impl<'a> Witnesses<'a> {
                 && self.silent.values().any(|silent| !silent.contains(node)))
     }
 
+    fn has_reported(&self, edge: &Name) -> bool {
+        self.mesh.reports.get(edge).is_some_and(|last| self.mesh.now.since(last.at) < MAX_REPORT_DELAY)
+    }
+
+    /// Whether `far`, which `near` does not hear, runs and has not contradicted that. A busy node is merely late.
+    fn is_cut(&self, near: &Name, far: &Name) -> bool {
+        let last = self.mesh.reports.get(far).filter(|_last| self.has_reported(far));
+        let silent = self.silent.get(far).copied().or_else(|| last.map(|last| &last.latest.silent_nodes.0));
+        self.is_running(far) && silent.is_none_or(|silent| silent.contains(near))
+    }
+
     /// Completes the finding about a node that this one does not hear.
     fn silence(&self, finding: Finding, node: &Name, region: &RegionName) -> Finding {
         finding
@@ -223,8 +236,10 @@ impl<'a> Witnesses<'a> {
         }
         for (witness, silent) in &self.silent {
             let Some(near) = mesh.nodes.get(*witness) else { continue };
-            for far in
-                silent.iter().filter(|node| self.is_running(node)).filter_map(|node| mesh.nodes.get(node))
+            for far in silent
+                .iter()
+                .filter(|node| self.is_cut(witness, node))
+                .filter_map(|node| mesh.nodes.get(node))
             {
                 let mut regions = [near.region.clone(), far.region.clone()];
                 regions.sort();
@@ -246,6 +261,7 @@ impl<'a> Witnesses<'a> {
             .instance(&to)
             .evidence(evidence.join("\n"))
             .open_after(NOTICE_TIME)
+            .depends_on([Component::Majority, Component::Region(from.clone()), Component::Region(to.clone())])
             .explains([Component::Link(from), Component::Link(to)])
         });
         findings.collect()

@@ -146,6 +146,15 @@ fn nodes_that_a_third_hears_are_behind_a_cut_link_on_either_side_of_the_majority
 }
 
 #[test]
+fn a_node_that_is_late_but_hears_the_others_is_no_problem() {
+    let mut mesh = mesh_without(&[]);
+    found_by(&mut mesh, "c3").silent = Some([name("us-1"), name("c2")].into());
+    assert_eq!(problems(&mesh), []);
+    pass(&mut mesh, 4, &["eu-1", "eu-2"]);
+    assert_eq!(problems(&mesh), []);
+}
+
+#[test]
 fn a_disk_that_costs_the_majority_is_the_cause() {
     let mut mesh = mesh_without(&[]);
     mesh.has_majority = false;
