@@ -203,6 +203,7 @@ pub(super) fn of_user(admin: &AdminState, budgets: &[&Budget], user: UserHash) -
         let limit = budget.limit_of(user.0);
         api::BudgetAccount {
             accounts: 1,
+            scope: status::scope(&budget.scope).replacen("each user", "one user", 1),
             limit,
             remaining: row.as_ref().map_or(limit, |row| row.left),
             unspent: Some(row.as_ref().map_or(limit, |row| row.unspent)),

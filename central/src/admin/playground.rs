@@ -210,6 +210,11 @@ fn administered_key<'a>(by: &Actor, catalog: &'a Catalog, name: &Name) -> Result
             key.tenant
         )));
     }
+    if key.person().is_some_and(|person| by.principal.end_user() != Some(person.user)) {
+        return Err(AdminError::forbidden(
+            "only its holder may spend with a personal key; choose another key",
+        ));
+    }
     Ok(key)
 }
 

@@ -106,6 +106,12 @@ async fn a_person_without_a_role_manages_a_bounded_number_of_own_keys_and_nothin
 
     // The admin gets no secret that charges Bob, and Bob does not escape a pause.
     team.lead(&format!("POST /v1/keys/{last}/rotate"), json!({}), 409).await;
+    team.lead(
+        "POST /v1/playground",
+        json!({"key": last, "path": "/v1/chat/completions", "body": {"model": "m"}}),
+        403,
+    )
+    .await;
     team.lead("POST /v1/set", set("key", &of_lead, "person.subject=bob"), 403).await;
     team.lead("POST /v1/set", set("key", &last, "paused=true"), 200).await;
     team.call(&bob, &format!("DELETE /v1/me/keys/{last}"), Value::Null, 200).await;

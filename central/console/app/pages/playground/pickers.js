@@ -13,7 +13,7 @@ export function useKey({ pays } = {}) {
   const [typed, setTyped] = useState(route.value.query.key);
   /** @type {Resource<Api.KeyPage>} */
   const source = useApi("/v1/keys", { state: "active", limit: 50, prefix: useDebounced(typed) }, { keep: true });
-  const keys = source.data?.items ?? [];
+  const keys = source.data?.items.filter((key) => key.app !== "personal-keys") ?? [];
   const preferred = keys.find((key) => key.app === "playground") ?? (pays ? undefined : (keys.find((key) => !key.models) ?? keys.at(0)));
   const name = typed ?? preferred?.name ?? "";
   /** @param {string} text */

@@ -71,7 +71,7 @@ function Key({ row, onClose }) {
   const action = (label) => html`<${Button} small needs="change_config" onClick=${() => setDialog(label)}>${label}<//>`;
   /** @param {Api.BudgetsResponse} page */
   const list = (page) => (page.budgets.length ? html`<${BudgetList} accounts=${page.budgets} linked />` : html`<p class="muted">No budget of the key, its app or its team limits it.</p>`);
-  const actions = state !== "revoked" && html`<${PauseKey} row=${row} />${!isInFiles(row) && action("Rotate")}${action("Revoke")}`;
+  const actions = state !== "revoked" && html`<${PauseKey} row=${row} />${!isInFiles(row) && row.app !== "personal-keys" && action("Rotate")}${action("Revoke")}`;
   const effect = "The key stops working, and the budget that was created with it is removed. Its usage stays.";
   return html`<${KeyFacts} row=${row} />
     ${isInFiles(row) && html`<div class="row">${actions}</div>`}
