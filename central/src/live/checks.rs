@@ -93,7 +93,7 @@ impl LiveView {
             let mesh = self.snapshot();
             let mut edges: Vec<&NodeAddr> = mesh.nodes.values().collect();
             edges.retain(|node| {
-                Feature::ProblemEvents.exists_at(mesh.level) && mesh.current(&node.name).is_some()
+                Feature::ProblemEvents.exists_at(mesh.level) && mesh.edges.contains_key(&node.name)
             });
             let mut requests = Vec::new();
             for node in edges {
@@ -117,7 +117,7 @@ impl LiveView {
             return;
         }
         let members = self.status.consensus.status().members;
-        let MemberViews { findings, edges, missing_tokenizers, keys: mut suspended_keys } =
+        let MemberViews { mut findings, edges, missing_tokenizers, keys: mut suspended_keys } =
             self.status.views().await;
         suspended_keys.retain(|key| {
             key.suspended_ms.is_some() || key.models.iter().any(|model| model.suspended_ms.is_some())
@@ -131,7 +131,9 @@ impl LiveView {
         let mut silent = mesh.silent_edges();
         silent.extend(unheard.into_iter().map(|member| member.node.name));
         silent.retain(|node| self.status.links.live(node).is_none_or(|link| link.silence() >= MIN_SILENCE));
-        *self.status.silent_nodes.lock() = mesh.has_listened().then_some(silent);
+        let silent = mesh.has_listened().then_some(silent);
+        findings.entry(mesh.node).and_modify(|own| own.silent.clone_from(&silent));
+        *self.status.silent_nodes.lock() = silent;
         let reports = self.usage.reports(&self.status.links, &heard).await;
         let stores =
             heard.into_iter().zip(reports).filter_map(|(member, report)| Some((member.node.name, report?)));

@@ -71,11 +71,21 @@ pub(super) fn is_majority_lost(mesh: &MeshSnapshot) -> bool {
     !mesh.has_majority && members.all(|(name, found)| *name == mesh.node || found.is_unconfirmed)
 }
 
-/// Whether enough voters answer to form a majority.
+/// Whether enough voters to form a majority answer, or at least acknowledge packets.
 pub(super) fn do_most_voters_answer(mesh: &MeshSnapshot) -> bool {
+    let silent =
+        mesh.checks.members.as_ref().and_then(|check| check.findings.get(&mesh.node)?.silent.as_ref());
     let voters = mesh.members.iter().filter(|member| member.is_voter);
-    voters.clone().filter(|member| answers(mesh, &member.node.name) == Some(true)).count() * 2
-        > voters.count()
+    let heard =
+        voters.clone().filter(|member| silent.is_none_or(|silent| !silent.contains(&member.node.name)));
+    heard.count() * 2 > voters.count()
+}
+
+pub(super) fn is_drained(mesh: &MeshSnapshot, region: &RegionName) -> bool {
+    mesh.agreed
+        .ids
+        .region(region)
+        .is_some_and(|site| mesh.agreed.orders.in_force(mesh.at).contains_key(&site))
 }
 
 fn answers(mesh: &MeshSnapshot, member: &Name) -> Option<bool> {
@@ -91,8 +101,9 @@ fn majority(mesh: &MeshSnapshot) -> Option<Finding> {
         return None;
     }
     let witnesses = Witnesses::of(mesh);
-    let fix = if do_most_voters_answer(mesh) {
-        "Most central nodes answer, so check their logs and disks. Leave the edges running."
+    let do_most_run = do_most_voters_answer(mesh);
+    let fix = if do_most_run {
+        "Most central nodes answer, so check their logs, load and disks. Leave the edges running."
     } else if unreachable_members(mesh).any(|node| witnesses.is_running(&node.name)) {
         "Other nodes still hear the missing ones, so open UDP between the central nodes. Leave the edges running."
     } else {
@@ -112,7 +123,7 @@ fn majority(mesh: &MeshSnapshot) -> Option<Finding> {
     Some(
         finding
             .critical_if(true)
-            .open_after(ELECTION_TIME)
+            .open_after(if do_most_run { RESTART_TIME } else { ELECTION_TIME })
             .explains([Component::Majority])
             .depends_on([Component::Log]),
     )
@@ -195,7 +206,7 @@ impl<'a> Witnesses<'a> {
         let mesh = self.mesh;
         let edges = mesh.edges_in(region);
         let site = mesh.agreed.ids.region(region);
-        let is_drained = site.is_some_and(|site| mesh.agreed.orders.in_force(mesh.at).contains_key(&site));
+        let is_drained = is_drained(mesh, region);
         // Edges that shut down are unlisted, but the plan still misses their region's servers.
         let is_stopped =
             edges.is_empty() && !is_drained && site.is_some_and(|site| mesh.agreed.plan.down.contains(site));

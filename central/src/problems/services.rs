@@ -7,8 +7,8 @@ use base::{Name, RegionName};
 use wire::stored::BucketStatus;
 
 use super::finding::{Component, Finding, joined};
-use super::nodes::RESTART_TIME;
-use crate::api::{AttentionKind, LiveRegionState};
+use super::nodes::{RESTART_TIME, is_drained};
+use crate::api::AttentionKind;
 use crate::config_health::ConfigProblems;
 use crate::live::MeshSnapshot;
 
@@ -93,10 +93,7 @@ fn missing_from_dns(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding>
     // No edge is in the answers before the zone has its certificate.
     let is_zone = |name: &Name| mesh.catalog.dns_zones.values().any(|zone| zone.name == *name);
     let is_new = mesh.certificates.iter().any(|row| row.expires.is_none() && is_zone(&row.name));
-    if evidence.is_empty()
-        || is_new
-        || !matches!(mesh.state(region), LiveRegionState::Up | LiveRegionState::Degraded)
-    {
+    if evidence.is_empty() || is_new || edges.is_empty() || is_drained(mesh, region) {
         return None;
     }
     let mut fix = "check that its edges are ready, and have a public address and TLS";

@@ -129,6 +129,15 @@ fn a_lost_majority_is_the_only_problem() {
 }
 
 #[test]
+fn members_that_are_only_slow_get_more_time_and_no_advice_to_recover() {
+    let mut mesh = mesh_without(&["c2", "c3"]);
+    mesh.has_majority = false;
+    found_by(&mut mesh, "c1").silent = Some(BTreeSet::new());
+    assert!(Member::default().run(20, &find(&mesh)).iter().all(|item| item.kind != Kind::NoMajority));
+    assert!(lasting(&mesh)[0].fix.starts_with("Most central nodes answer"));
+}
+
+#[test]
 fn a_lost_region_hides_its_nodes() {
     assert_eq!(problems(&mesh_without(&["c2", "us-1"])), [(Kind::RegionDown, "us".to_owned())]);
     assert_eq!(problems(&mesh_without(&["c2"])), [(Kind::MemberUnreachable, "c2".to_owned())]);
