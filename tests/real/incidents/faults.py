@@ -52,6 +52,30 @@ def lacks_model(upstream: Upstream, model: str) -> Steps:
     upstream.models.append(model)
 
 
+def hidden_by_failover(mesh: Deployment) -> Steps:
+    """A route's first target fails. It is a name of a wildcard, which the edge calls directly."""
+
+    def fail(request: Request) -> Response | None:
+        is_first = request.method == "POST" and request.json()["model"] == "gpt-4o"
+        return error(500, "server_error", "The server had an error.") if is_first else None
+
+    yield
+    mesh.provider.models.append("gpt-4o")
+    mesh.provider.fault = fail
+    mesh.first.run("portolan providers edit openai 'direct=[eu]'")
+    mesh.apply({"routes": [{"name": "chat", "targets": ["openai/gpt-4o", OWN]}]})
+    mesh.send("chat")
+    yield
+    mesh.provider.fault = None
+
+
+def removed_model(mesh: Deployment) -> Steps:
+    """The problem's own command is the repair."""
+    yield
+    mesh.first.run(f"portolan models delete {OWN}")
+    yield
+
+
 def overloaded_server(mesh: Deployment) -> Steps:
     slots = threading.Semaphore(2)
 

@@ -49,6 +49,7 @@ GROUPS = {
         "hung-provider": Incident(
             lambda mesh: faults.delays(mesh.provider, 3600), {"provider_failing": "openai"}, regions=1
         ),
+        "failover": Incident(faults.hidden_by_failover, {"provider_failing": "gpt-4o.*failover hides"}, regions=1),
         "retired-model": Incident(
             lambda mesh: faults.lacks_model(mesh.provider, HOSTED), {"model_retired": HOSTED}, regions=1
         ),
@@ -89,6 +90,7 @@ GROUPS = {
         "bucket": Incident(faults.unreachable_bucket, {"bucket": "bucket"}, regions=1),
         "clickhouse": Incident(faults.unreachable_clickhouse, {"usage_not_published": "ClickHouse"}, regions=1),
         "bad-change": Incident(faults.bad_change, {"config_change": HOSTED}, regions=1),
+        "removed-model": Incident(faults.removed_model, {"config_change": OWN}, regions=1),
         "two-at-once": Incident(
             lambda mesh: faults.together(revoked_key(mesh), dead_server(mesh)),
             {"key_suspended": "openai", "replica": "us-gpu"},
