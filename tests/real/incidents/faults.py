@@ -14,7 +14,7 @@ from deployment import HOSTED, OTHER_HOSTED, OWN, Deployment, Fault, Upstream, e
 from internet import CA_PORT, RESOLVERS, Internet
 from machines import CommandError
 
-from harness.checks import wait_for
+from harness.checks import require, wait_for
 from harness.clickhouse import ClickHouse
 from harness.seaweedfs import SeaweedFS
 from harness.web import Request, Response
@@ -164,8 +164,17 @@ def missing_from_dns(mesh: Deployment) -> Steps:
 def runaway_key(mesh: Deployment) -> Steps:
     """$30 a minute. The problem's own command is the repair."""
     yield
-    mesh.send(OTHER_HOSTED, "us", key="agent", tokens=50_000)
+    mesh.send(OTHER_HOSTED, list(mesh.machines)[-1], key="agent", tokens=50_000)
     yield
+    minutes, recent = (mesh.first.query(f"usage --key agent {how}")["rows"] for how in ("--by minute", "--since 30s"))
+    is_exact = len(minutes) > 1 and recent[0]["calls"] < sum(minute["calls"] for minute in minutes)
+    require("usage has the key's minutes, and its last 30 s alone", is_exact, (minutes, recent))
+
+
+def spend_in_clickhouse(mesh: Deployment) -> Steps:
+    """Central's log then has only sums of receipts."""
+    use_clickhouse(mesh)
+    return together(runaway_key(mesh), unpriced_model(mesh))
 
 
 def unpriced_model(mesh: Deployment) -> Steps:
@@ -183,11 +192,15 @@ def unreachable_bucket(mesh: Deployment) -> Steps:
     yield from firewall(mesh, eu=f"tcp dport {store.ports['s3.port']} reject with tcp reset")
 
 
-def unreachable_clickhouse(mesh: Deployment) -> Steps:
+def use_clickhouse(mesh: Deployment) -> ClickHouse:
     with mesh.first.host.entered():
         server = mesh.stack.enter_context(ClickHouse("debian"))
     mesh.configure("central", f'[usage]\nstore = "clickhouse"\nclickhouse.url = "{server.url}"\n')
-    yield from firewall(mesh, eu=f"tcp dport {server.port} reject with tcp reset")
+    return server
+
+
+def unreachable_clickhouse(mesh: Deployment) -> Steps:
+    return firewall(mesh, eu=f"tcp dport {use_clickhouse(mesh).port} reject with tcp reset")
 
 
 def bad_change(mesh: Deployment) -> Steps:

@@ -86,6 +86,9 @@ GROUPS = {
             faults.runaway_key, {"spend_surge": r"agent.*\$[\d.]+ a minute.*monthly runs out in \d+ min"}
         ),
         "unpriced": Incident(faults.unpriced_model, {"unpriced": "gpt-99"}, regions=1),
+        "spend-in-clickhouse": Incident(
+            faults.spend_in_clickhouse, {"spend_surge": "agent", "unpriced": "gpt-99"}, regions=1
+        ),
         "bucket": Incident(faults.unreachable_bucket, {"bucket": "bucket"}, regions=1),
         "clickhouse": Incident(faults.unreachable_clickhouse, {"usage_not_published": "ClickHouse"}, regions=1),
         "bad-change": Incident(faults.bad_change, {"config_change": HOSTED}, regions=1),
