@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::ModelName;
+use base::{Code, ModelName};
 use wire::catalog::{Catalog, Route};
 use wire::regions::{FailureSample, OutcomeSubject};
 
@@ -69,7 +69,9 @@ impl Finding {
     /// Replaces the effect, and makes the finding critical, if requests of clients fail at one of `models`.
     pub(super) fn with_failures(mut self, failing: &[FailingName<'_>], models: &[&ModelName]) -> Self {
         let is_harmed = |one: &&FailingName<'_>| {
-            one.episode.failed_percent().is_some() && models.iter().any(|model| one.targets.contains(*model))
+            let is_missing = one.episode.code == Code::ModelNotFound && one.episode.sample.upstream.is_some();
+            (is_missing || one.episode.failed_percent().is_some())
+                && models.iter().any(|model| one.targets.contains(*model))
         };
         let names: Vec<_> = failing.iter().filter(is_harmed).map(|one| one.name).collect();
         let Some(first) = names.first() else { return self };

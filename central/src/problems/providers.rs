@@ -35,11 +35,12 @@ pub(super) fn find(mesh: &MeshSnapshot) -> Vec<Finding> {
         {
             continue;
         }
-        // Clients can send a wildcard any name.
+        // Clients can send a wildcard any name, and their own accounts may lack any model.
+        let is_own_account = mesh.catalog.providers.get(provider).is_some_and(|one| !one.auth.is_client());
         let is_known = || episode.answers_before.is_some() || is_configured(mesh, model);
         if sample.code != Code::UpstreamError || !matches!(upstream.status, Some(400..=404 | 410)) {
             faults.entry(provider).or_default().push((model, sample));
-        } else if episode.failures_in_a_row >= MIN_MISSES && is_known() {
+        } else if episode.failures_in_a_row >= MIN_MISSES && is_own_account && is_known() {
             findings.push(retired(provider, model, sample).with_failures(&failing, &[model]));
         }
     }

@@ -69,6 +69,18 @@ def hidden_by_failover(mesh: Deployment) -> Steps:
     mesh.provider.fault = None
 
 
+def retired_wildcard_name(mesh: Deployment) -> Steps:
+    """Another client's typo is no problem."""
+    mesh.provider.models.append("gpt-4o")
+    yield
+    mesh.send("openai/gpt-4o")
+    mesh.send("openai/gpt-4o-typo")
+    wait_for("an answer", lambda: "gpt-4o" in mesh.first.run("portolan requests list status:200"), 30, 1)
+    mesh.provider.models.remove("gpt-4o")
+    yield
+    mesh.provider.models.append("gpt-4o")
+
+
 def removed_model(mesh: Deployment) -> Steps:
     """The problem's own command is the repair."""
     yield

@@ -50,6 +50,7 @@ GROUPS = {
             lambda mesh: faults.delays(mesh.provider, 3600), {"provider_failing": "openai"}, regions=1
         ),
         "failover": Incident(faults.hidden_by_failover, {"provider_failing": "gpt-4o.*failover hides"}, regions=1),
+        "retired-name": Incident(faults.retired_wildcard_name, {"model_retired": "gpt-4o fail"}, regions=1),
         "retired-model": Incident(
             lambda mesh: faults.lacks_model(mesh.provider, HOSTED), {"model_retired": HOSTED}, regions=1
         ),

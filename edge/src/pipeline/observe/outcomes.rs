@@ -39,6 +39,10 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
                     );
                 }
             }
+            // The client is blamed for a wildcard's missing name, but central knows whether that has worked before.
+            if let Some(missing) = failure.as_mut().filter(|sample| sample.code == Code::ModelNotFound) {
+                missing.code = Code::UpstreamError;
+            }
             if let Some(provider) = provider.cloned()
                 && failure.as_ref().map_or(times.code.is_none(), |sample| is_of_upstream(sample.code))
             {
