@@ -38,7 +38,7 @@ test("smoke: the first load is at most 200 KB, and every page opens without an e
   t.diagnostic(`first load: ${bytes} bytes in ${files.length} requests`);
   assert.ok(bytes > 50_000 && bytes <= 200_000, `${bytes} bytes`);
   const names = await ui.page.getByRole("navigation").getByRole("link").allInnerTexts();
-  assert.equal(names.length, 15);
+  assert.equal(names.length, 16);
   for (const name of names) {
     await pageLink(ui, name).click();
     await heading(ui, name);
