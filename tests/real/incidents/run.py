@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -101,7 +102,12 @@ def run_incident(incident: Incident, stack: contextlib.ExitStack) -> None:
 def run_healthy(stack: contextlib.ExitStack) -> None:
     """The demo's traffic, with a restart of each node in its second half."""
     ip("link set lo up")
+    # On a shared disk, other programs' writes would enter the forecast of free space.
+    Path("disk").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64g", "disk", "disk"], check=True)
+    tempfile.tempdir = str(Path("disk").resolve())
     cluster = stack.enter_context(Cluster(str(shutil.which("portolan")), "--traffic"))
+    stack.callback(lambda: Path("nodes.log").write_text(cluster.logs()))
     webhook = Webhook()
     cluster.apply(
         {"integrations": [{"name": "on-call", "webhook": {"url": Server(webhook).url, "secret": WEBHOOK_SECRET}}]}
