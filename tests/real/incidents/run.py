@@ -108,6 +108,10 @@ def run_healthy(stack: contextlib.ExitStack) -> None:
     tempfile.tempdir = str(Path("disk").resolve())
     cluster = stack.enter_context(Cluster(str(shutil.which("portolan")), "--traffic"))
     stack.callback(lambda: Path("nodes.log").write_text(cluster.logs()))
+    # On a busy machine, unoptimized edges take 20 s to load their first configuration, which is rightly reported.
+    wait_for("the start to end", lambda: not cluster.query("status")["problems"], poll_s=2)
+    at_start = logged(cluster.logs(), "opened")
+    require("at most slow edges before the traffic", set(at_start) <= {"edge_lagging"}, at_start)
     webhook = Webhook()
     cluster.apply(
         {"integrations": [{"name": "on-call", "webhook": {"url": Server(webhook).url, "secret": WEBHOOK_SECRET}}]}
@@ -131,7 +135,7 @@ def run_healthy(stack: contextlib.ExitStack) -> None:
     minutes = cluster.query("usage", "--by", "minute")["rows"]
     require("every minute has traffic", len(minutes) >= HEALTHY_S / 60, minutes)
     opened = logged(cluster.logs(), "opened") + kinds(webhook.problems("opened"))
-    require("no problem in any log or at the webhook", not opened, opened)
+    require("no problem in any log or at the webhook", opened == at_start, opened)
 
 
 def run_apart(name: str) -> bool:
