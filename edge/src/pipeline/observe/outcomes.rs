@@ -21,10 +21,12 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
     let mut counter = reporter.regions.outcomes.lock();
     let mut count = |subject, failure| counter.count(subject, summary.arrival.request, failure);
     let mut last = None;
+    let mut is_clients_account = false;
     if let Some(settled) = summary.settled() {
         let mut hops = settled.attempts.hops.iter().enumerate();
         for (target, times) in settled.attempts.finished() {
             let provider = target.candidate.model.provider.as_ref().filter(|_| target.path.is_provider());
+            is_clients_account = target.candidate.client_provider.is_some();
             let mut failure = None;
             for (index, hop) in hops.by_ref().take(times.hops) {
                 failure = hop.result.err().map(|code| hop_failure(summary, target, index, code));
@@ -52,6 +54,8 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
     }
     let failure = match summary.code() {
         None => None,
+        // A client's own account may lack a model that other accounts have.
+        Some(code) if code.blame() == Blame::Caller && is_clients_account => return,
         Some(code) if is_reported(code) => {
             Some(FailureSample { code, ..last.unwrap_or_else(|| sample(summary, code)) })
         }
