@@ -1,7 +1,6 @@
 //! A rule's verdict at one instant, and how a cause hides its symptoms.
 
 use std::fmt::Display;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use base::{ModelName, Name, RegionName, TenantName, WallMs};
@@ -22,8 +21,6 @@ pub(super) enum Component {
     /// The network between a region and some other region.
     Link(RegionName),
     Node(Name),
-    /// The disk or the clock that the nodes at one address share.
-    Machine(AttentionKind, RegionName, IpAddr),
     Provider(Name),
     /// The servers of a model.
     Servers(ModelName),
@@ -36,6 +33,8 @@ pub(super) enum Component {
 pub(super) struct Finding {
     pub(super) item: AttentionItem,
     pub(super) instance: String,
+    /// Replaces the subject in its identity, where several subjects share one fault.
+    pub(super) shared_as: Option<String>,
     pub(super) open_after: Duration,
     pub(super) explains: Vec<Component>,
     pub(super) depends_on: Vec<Component>,
@@ -47,6 +46,7 @@ impl Finding {
         Self {
             item,
             instance: String::new(),
+            shared_as: None,
             open_after: OPEN_AFTER,
             explains: Vec::new(),
             depends_on: Vec::new(),
@@ -82,7 +82,8 @@ impl Finding {
     }
 
     pub(super) fn id(&self) -> String {
-        let identity = format!("{} {} {}", label(self.item.kind), self.item.subject, self.instance);
+        let subject = self.shared_as.as_ref().unwrap_or(&self.item.subject);
+        let identity = format!("{} {subject} {}", label(self.item.kind), self.instance);
         let hash = ring::digest::digest(&ring::digest::SHA256, identity.as_bytes());
         data_encoding::HEXLOWER.encode(hash.as_ref()).chars().take(16).collect()
     }

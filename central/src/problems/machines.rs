@@ -90,16 +90,13 @@ fn of_disk(mesh: &MeshSnapshot, node: &Name, finding: Finding) -> Finding {
     }
     "Central has no majority without it, so changes are refused and strict budgets run out of credit."
         .clone_into(&mut finding.item.effect);
-    finding.depends_on.clear();
     finding.critical_if(true).open_after(ELECTION_TIME).explains([Component::Log, Component::Majority])
 }
 
 /// The member and the edge of one machine report the same fault.
 fn once_per_machine(mesh: &MeshSnapshot, node: &Name, finding: Finding) -> Finding {
-    let kind = finding.item.kind;
-    let machine =
-        mesh.nodes.get(node).map(|node| Component::Machine(kind, node.region.clone(), node.mesh.ip()));
-    finding.explains(machine.clone()).depends_on(machine)
+    let shared_as = mesh.nodes.get(node).map(|node| format!("{} {}", node.region, node.mesh.ip()));
+    Finding { shared_as, ..finding }
 }
 
 fn certificates(mesh: &MeshSnapshot, node: &Name, expiries: &CertificateExpiries) -> Vec<Finding> {

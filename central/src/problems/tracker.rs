@@ -105,6 +105,15 @@ impl ProblemTracker {
             finding.item.since = at;
         }
         let one = self.entry(&finding, now);
+        if one.seen.is_some() && one.ended.is_none() {
+            // Of two findings with one identity, the more urgent speaks for both.
+            let urgency = |of: &Finding| (of.item.severity, of.open_after);
+            let mut other = one.finding.clone();
+            if urgency(&other) <= urgency(&finding) {
+                std::mem::swap(&mut other, &mut finding);
+            }
+            finding = finding.explains(other.explains);
+        }
         one.finding = finding.since(one.finding.item.since);
         (one.seen, one.ended) = (Some(now), None);
     }
