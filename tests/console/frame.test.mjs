@@ -236,7 +236,7 @@ test("the demo fills every page, and its objects can be edited", async (t) => {
     await ui.go(`#/${view}`);
     await ui.page.getByRole("row", { name }).waitFor({ timeout: 120_000 });
   }
-  for (const view of ["routes/demo-smart", "guardrails/secrets", "guardrails/house-style?tab=prompts", "mcp/demo-wiki", "models/demo-coder", "models?tab=providers&provider=nimbus", "tenants/acme?tab=settings", "keys?key=initech-cron", "budgets/initech-trial-day"]) {
+  for (const view of ["routes/demo-smart", "guardrails/secrets", "guardrails/house-style?tab=prompts", "mcp/demo-wiki", "models/demo-coder", "models?tab=providers&provider=nimbus", "tenants/acme?tab=settings", "keys?key=initech-cron", "budgets/initech-trial-minute"]) {
     await ui.page.goto(`${mesh.url}?${encodeURIComponent(view)}#/${view}`);
     const press = (name) => ui.page.getByRole("button", { name, exact: true }).click();
     await press("Edit");

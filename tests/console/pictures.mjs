@@ -32,7 +32,7 @@ try {
   await pause(1000 * Number(process.env.HISTORY_S ?? 300));
   browser = await launchBrowser(mesh.home);
   await save("mesh", "dark", "#/mesh", busyMap);
-  await save("requests", "light", "#/requests?range=15m&q=model:demo-reasoner", async (page) => {
+  await save("requests", "light", "#/requests?range=15m&q=is:retry", async (page) => {
     await page.locator(".row-link").first().click();
     await page.locator(".drawer").waitFor();
     await pause(1500);

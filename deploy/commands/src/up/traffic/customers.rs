@@ -33,10 +33,8 @@ enum RequestKind {
     Repeated,
     /// A call of an MCP server's tool.
     Tool,
-    /// A stream whose attempts fail half of the time, so that most succeed when retried.
+    /// A stream whose attempts fail half of the time, so that most succeed when retried. More than a few would be an incident.
     Flaky,
-    /// A request whose attempts all fail.
-    Failing,
 }
 
 /// Weight, key, model, type, and the most sentences in the system prompt.
@@ -52,8 +50,8 @@ const WORKLOADS: [(u64, &str, &str, RequestKind, u64); 16] = [
     (80, RESIDENT_KEY, "demo-mini", RequestKind::Stream, 40),
     (190, "northwind-coding", "demo-code", RequestKind::Stream, 200),
     (80, "northwind-research", "demo-smart", RequestKind::Stream, 120),
-    (15, "northwind-research", "demo-smart", RequestKind::Flaky, 120),
-    (5, "northwind-research", "demo-reasoner", RequestKind::Failing, 20),
+    (2, "northwind-research", "demo-smart", RequestKind::Flaky, 120),
+    (18, "northwind-research", "demo-reasoner", RequestKind::Stream, 20),
     (15, "initech-cron", "demo-small", RequestKind::Chat, 5),
     (12, "initech-trial", "demo-large", RequestKind::Chat, 5),
     (2, "initech-trial", "demo-retired", RequestKind::Chat, 0),
@@ -141,7 +139,6 @@ fn system_prompt(kind: RequestKind, sentences: u64, random: u64) -> String {
     let length = random % (sentences + 1);
     let marker = match kind {
         RequestKind::Flaky => demo::FLAKY_MARKER,
-        RequestKind::Failing => demo::FAIL_MARKER,
         _other if length * 2 > sentences => demo::CACHED_MARKER,
         _other => "",
     };
