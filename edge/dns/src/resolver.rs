@@ -182,20 +182,21 @@ fn weigh(found: &[(&SRV, IpAddr)]) -> Vec<DnsEndpoint> {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use hickory_proto::op::{MessageType, ResponseCode};
     use hickory_proto::rr::rdata::A;
+    use quinn::udp::{RecvMeta, Transmit};
 
     use super::*;
 
     #[tokio::test]
-    #[expect(clippy::disallowed_methods, reason = "the imitated name server needs a plain socket")]
     async fn a_failed_query_is_skipped_unless_it_gave_the_last_answer() {
         let host = Host::real();
         let is_down = Arc::new(AtomicBool::new(false));
-        let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let socket = host.datagram(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let environment = runtime::Environment::default();
         let mut config =
             ResolverConfig::parse("search broken own other", String::new(), &environment).unwrap();
@@ -210,10 +211,15 @@ mod tests {
     }
 
     /// Has an A record in the domain `other`, and in `own` until that `is_down`. Every other query fails.
-    async fn serve(socket: tokio::net::UdpSocket, is_down: Arc<AtomicBool>) {
+    async fn serve(socket: Arc<dyn quinn::AsyncUdpSocket>, is_down: Arc<AtomicBool>) {
         let mut buffer = [0; 512];
-        while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
-            let mut message = Message::from_vec(&buffer[..length]).unwrap();
+        let mut arrivals = [RecvMeta::default()];
+        while poll_fn(|cx| socket.poll_recv(cx, &mut [io::IoSliceMut::new(&mut buffer)], &mut arrivals))
+            .await
+            .is_ok()
+        {
+            let [arrival] = arrivals;
+            let mut message = Message::from_vec(&buffer[..arrival.len]).unwrap();
             let has = |name: &str| message.queries == [Query::query(name.parse().unwrap(), RecordType::A)];
             if has("gpu.other.") || (has("gpu.own.") && !is_down.load(Ordering::Relaxed)) {
                 message.answers.push(Record::from_rdata(Name::root(), 1, RData::A(A::new(192, 0, 2, 1))));
@@ -221,7 +227,10 @@ mod tests {
                 message.metadata.response_code = ResponseCode::ServFail;
             }
             message.metadata.message_type = MessageType::Response;
-            socket.send_to(&message.to_vec().unwrap(), client).await.unwrap();
+            let contents = &message.to_vec().unwrap();
+            let answer =
+                Transmit { destination: arrival.addr, ecn: None, contents, segment_size: None, src_ip: None };
+            socket.try_send(&answer).unwrap();
         }
     }
 

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use test_kit::Handler;
 
 use super::drill::{BUCKET, CENTRAL, Drill, EDGES, StepResult, id_of, serve, text};
+use crate::deployment::chain;
 use crate::engine::{EngineOptions, World, run};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -116,7 +117,7 @@ fn fifty_thousand_lines_of_twenty_seconds_end_within_half_an_hour() {
 fn play(case: BatchCase) -> (ProviderLog, Duration) {
     let options = EngineOptions { limit: Duration::from_secs(4_000), ..EngineOptions::seed(1) };
     let act = move |world: World| async move {
-        Box::pin(perform(world, case)).await.map_err(|error| error.to_string())
+        Box::pin(perform(world, case)).await.map_err(|error| chain(&*error))
     };
     run(&options, act).unwrap().value.unwrap()
 }
@@ -132,7 +133,7 @@ async fn perform(world: World, case: BatchCase) -> StepResult<(ProviderLog, Dura
         "tenants": [{"name": "acme", "limits": case.tenant_limits}],
         "providers": [{"name": "vendor", "base_url": "http://vendor:80", "credential": "secret", "flex_batches": case.flex_batches}],
         "models": [{"name": "hosted", "provider": "vendor", "price": price, "output_cap": 100}],
-        "budgets": [{"name": "all", "tenant": "acme", "limit": 1, "window": "month"}],
+        "budgets": [{"name": "all", "tenant": "acme", "unit": "usd", "limit": 1, "window": "month"}],
     });
     drill.mesh.apply(CENTRAL, &catalog.to_string()).await?;
     drill.start(&[edge], case.tables).await?;

@@ -170,6 +170,12 @@ fn every_entry_of_the_catalogue_is_a_valid_model_with_a_bounded_cost() {
 }
 
 #[test]
+fn a_model_at_an_engine_is_free_at_any_host() {
+    let text = "models: [{name: deepseek-v4-pro, preset: vllm, replicas: [{url: 'https://vllm.ai'}]}]";
+    assert_eq!(cents(model(&plan(&Catalog::default(), text, 4).next, "deepseek-v4-pro")), Some(0));
+}
+
+#[test]
 fn a_hosted_model_behind_a_replica_is_not_free() {
     for (fields, host, expected) in [
         ("preset: openai, upstream_model: gpt-4o", "proxy", Some(250)),
@@ -179,8 +185,6 @@ fn a_hosted_model_behind_a_replica_is_not_free() {
         ("upstream_model: sonar", "[2001:db8::1]", None),
         ("preset: ollama, upstream_model: 'glm:cloud'", "localhost", None),
         ("upstream_model: deepseek-v4-pro", "proxy", None),
-        ("preset: vllm, upstream_model: deepseek-v4-pro", "gpu", Some(0)),
-        ("preset: vllm", "vllm.ai", Some(0)),
         ("catalogue: self-hosted", "gpu.example.com", Some(0)),
     ] {
         let text = format!("models: [{{name: m, {fields}, replicas: [{{name: r, url: 'https://{host}'}}]}}]");
