@@ -85,6 +85,8 @@ def dashboard_queries() -> Iterator[tuple[str, str]]:
 def check_healthy_mesh(cluster: Cluster, prometheus: str, verdicts: Verdicts) -> None:
     """Every node is scraped, every query has data, every rule evaluates, and no page has a lint error."""
     wait_for("all scrapes", lambda: sum(values(prometheus, "up")) == len(cluster.nodes), poll_s=1)
+    # The series of failures begin with the first one.
+    cluster.chat("demo-reasoner", "[demo:fail]")
     queries = list(dashboard_queries())
     empty, deadline = queries, time.monotonic() + 180
     while empty and time.monotonic() < deadline:
@@ -95,7 +97,7 @@ def check_healthy_mesh(cluster: Cluster, prometheus: str, verdicts: Verdicts) ->
     rules = [rule for group in get(prometheus, "rules")["groups"] for rule in group["rules"]]
     broken = [(rule["name"], rule.get("lastError")) for rule in rules if rule["health"] != "ok"]
     verdicts.check(f"each of {len(rules)} rules evaluates", bool(rules) and not broken, f"broken: {broken}")
-    # The demo's few deliberate failures exceed the default error budget.
+    # That failure may exceed the default error budget.
     urgent = 'ALERTS{severity="critical", alertname!="PortolanErrorBudgetBurnFast"}'
     active = get(prometheus, "query", query=urgent)["result"]
     verdicts.check("no other critical alert is pending on a healthy mesh", not active, active)

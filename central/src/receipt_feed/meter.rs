@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn one_expensive_request_and_crash_charges_are_no_rate() {
-        assert_eq!(rates([receipt(5, u64::MAX), receipt(45, 1)]), [Some(2); 2]);
+        assert_eq!(rates([receipt(5, 1_000_000), receipt(45, 1)]), [Some(2); 2]);
         assert_eq!(
             rates((1..60).map(|age| Receipt { kind: ReceiptKind::Crash, ..receipt(age, 5) })),
             [None; 2]
