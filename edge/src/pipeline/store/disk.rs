@@ -41,14 +41,12 @@ impl RecordFiles {
 
     /// Rewrites the records whose residency names `from`.
     pub(crate) async fn rename_region(&self, from: &RegionName, to: &RegionName) -> io::Result<()> {
-        for number in self.numbers().await? {
-            let Some(record) = self.read(number).await? else { continue };
+        for (_number, key) in self.list().await? {
+            let Some(record) = self.read(&key).await? else { continue };
             let residency = record.residency.renamed(from, to);
             if residency != record.residency {
                 let renamed = StoreRecord { residency, ..record };
-                self.storage
-                    .put(&renamed.tenant_id(), &key(number), &encode(&renamed)?, Precondition::None)
-                    .await?;
+                self.storage.put(&renamed.tenant_id(), &key, &encode(&renamed)?, Precondition::None).await?;
             }
         }
         Ok(())
@@ -59,10 +57,10 @@ impl RecordFiles {
     pub(super) async fn load(&self, restore: impl Fn(u128, StoreRecord) -> bool) -> io::Result<()> {
         let mut result = Ok(());
         let mut unwanted = Vec::new();
-        for number in self.numbers().await? {
-            match self.read(number).await.map(|read| read.is_some_and(|record| restore(number, record))) {
+        for (number, key) in self.list().await? {
+            match self.read(&key).await.map(|read| read.is_some_and(|record| restore(number, record))) {
                 Ok(true) => {}
-                Ok(false) => unwanted.push(key(number)),
+                Ok(false) => unwanted.push(key),
                 Err(error) => result = result.and(Err(error)),
             }
         }
@@ -88,14 +86,16 @@ impl RecordFiles {
         result
     }
 
-    async fn numbers(&self) -> io::Result<Vec<u128>> {
+    /// The number and the name of each file.
+    async fn list(&self) -> io::Result<Vec<(u128, String)>> {
         let keys = self.storage.list("").await?;
-        Ok(keys.iter().filter_map(|key| u128::from_str_radix(key.strip_suffix(SUFFIX)?, 16).ok()).collect())
+        let number = |key: &str| u128::from_str_radix(key.strip_suffix(SUFFIX)?, 16).ok();
+        Ok(keys.into_iter().filter_map(|key| Some((number(&key)?, key))).collect())
     }
 
     /// `None` if the file is damaged.
-    async fn read(&self, number: u128) -> io::Result<Option<StoreRecord>> {
-        let object = self.storage.get(&key(number)).await?;
+    async fn read(&self, key: &str) -> io::Result<Option<StoreRecord>> {
+        let object = self.storage.get(key).await?;
         Ok(object.and_then(|object| codec::decode_state(verify(&object.body)?).ok()))
     }
 
