@@ -21,6 +21,8 @@ pub(super) enum Component {
     /// The network between a region and some other region.
     Link(RegionName),
     Node(Name),
+    /// A fault that an edge reports about DNS, by its message.
+    Dns(String),
     Provider(Name),
     /// The servers of a model.
     Servers(ModelName),

@@ -113,7 +113,11 @@ fn missing_from_dns(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding>
         "Its clients are sent to other regions.",
         format!("To bring an edge back, {fix}."),
     );
-    let finding = finding.evidence(joined(evidence, "\n")).command("dns status").open_after(RESTART_TIME);
+    let finding = finding
+        .evidence(joined(&evidence, "\n"))
+        .explains(evidence.into_iter().map(Component::Dns))
+        .command("dns status")
+        .open_after(RESTART_TIME);
     let nodes = edges.into_iter().cloned().map(Component::Node);
     Some(finding.depends_on(nodes).depends_on([
         Component::Majority,
@@ -124,11 +128,8 @@ fn missing_from_dns(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding>
 
 /// What the edges say about DNS, unless it is the evidence of a missing region.
 fn dns_advice(mesh: &MeshSnapshot) -> impl Iterator<Item = Finding> {
-    let is_evidence = |text: &str| {
-        mesh.problems.iter().filter_map(|open| open.detail.as_ref()).any(|detail| detail.contains(text))
-    };
     let problems = mesh.checks.dns.values().flat_map(|report| &report.problems);
-    problems.filter(move |problem| !is_evidence(&problem.message)).map(|problem| {
+    problems.map(|problem| {
         let cause = format!("GeoDNS: {}.", problem.message);
         let effect = "Clients may not reach their nearest edge.";
         let finding = Finding::new(
@@ -138,6 +139,6 @@ fn dns_advice(mesh: &MeshSnapshot) -> impl Iterator<Item = Finding> {
             effect,
             format!("To correct it, {}.", problem.fix),
         );
-        finding.instance(&problem.message).notice()
+        finding.instance(&problem.message).notice().depends_on([Component::Dns(problem.message.clone())])
     })
 }
