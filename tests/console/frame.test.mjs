@@ -38,7 +38,7 @@ test("smoke: the first load is at most 200 KB, and every page opens without an e
   t.diagnostic(`first load: ${bytes} bytes in ${files.length} requests`);
   assert.ok(bytes > 50_000 && bytes <= 200_000, `${bytes} bytes`);
   const names = await ui.page.getByRole("navigation").getByRole("link").allInnerTexts();
-  assert.equal(names.length, 15);
+  assert.equal(names.length, 16);
   for (const name of names) {
     await pageLink(ui, name).click();
     await heading(ui, name);
@@ -236,7 +236,7 @@ test("the demo fills every page, and its objects can be edited", async (t) => {
     await ui.go(`#/${view}`);
     await ui.page.getByRole("row", { name }).waitFor({ timeout: 120_000 });
   }
-  for (const view of ["routes/demo-smart", "guardrails/secrets", "guardrails/house-style?tab=prompts", "mcp/demo-wiki", "models/demo-coder", "models?tab=providers&provider=nimbus", "tenants/acme?tab=settings", "keys?key=initech-cron", "budgets/initech-trial-day"]) {
+  for (const view of ["routes/demo-smart", "guardrails/secrets", "guardrails/house-style?tab=prompts", "mcp/demo-wiki", "models/demo-coder", "models?tab=providers&provider=nimbus", "tenants/acme?tab=settings", "keys?key=initech-cron", "budgets/initech-trial-minute"]) {
     await ui.page.goto(`${mesh.url}?${encodeURIComponent(view)}#/${view}`);
     const press = (name) => ui.page.getByRole("button", { name, exact: true }).click();
     await press("Edit");

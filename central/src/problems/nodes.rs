@@ -19,6 +19,8 @@ pub(super) const RESTART_TIME: Duration = Duration::from_secs(30);
 pub(super) const ELECTION_TIME: Duration = Duration::from_secs(5);
 /// The time in which all nodes notice a loss or a return.
 const NOTICE_TIME: Duration = Duration::from_secs(15);
+/// A report that is missing for less may be late because its edge is busy.
+const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 /// The nodes that this one hears, each with those that it does not hear.
 struct Witnesses<'a> {
@@ -49,7 +51,7 @@ pub(super) fn find(mesh: &MeshSnapshot) -> Vec<Finding> {
     }
     for (name, edge) in &mesh.edges {
         findings.extend(lagging_edge(mesh, name, &edge.region));
-        if mesh.is_overdue(name) {
+        if mesh.is_overdue(name) && !(witnesses.is_running(name) && witnesses.has_reported(name)) {
             let finding = Finding::new(
                 AttentionKind::EdgeSilent,
                 name,
@@ -69,11 +71,21 @@ pub(super) fn is_majority_lost(mesh: &MeshSnapshot) -> bool {
     !mesh.has_majority && members.all(|(name, found)| *name == mesh.node || found.is_unconfirmed)
 }
 
-/// Whether enough voters answer to form a majority.
+/// Whether enough voters to form a majority answer, or at least acknowledge packets.
 pub(super) fn do_most_voters_answer(mesh: &MeshSnapshot) -> bool {
+    let silent =
+        mesh.checks.members.as_ref().and_then(|check| check.findings.get(&mesh.node)?.silent.as_ref());
     let voters = mesh.members.iter().filter(|member| member.is_voter);
-    voters.clone().filter(|member| answers(mesh, &member.node.name) == Some(true)).count() * 2
-        > voters.count()
+    let heard =
+        voters.clone().filter(|member| silent.is_none_or(|silent| !silent.contains(&member.node.name)));
+    heard.count() * 2 > voters.count()
+}
+
+pub(super) fn is_drained(mesh: &MeshSnapshot, region: &RegionName) -> bool {
+    mesh.agreed
+        .ids
+        .region(region)
+        .is_some_and(|site| mesh.agreed.orders.in_force(mesh.at).contains_key(&site))
 }
 
 fn answers(mesh: &MeshSnapshot, member: &Name) -> Option<bool> {
@@ -89,8 +101,9 @@ fn majority(mesh: &MeshSnapshot) -> Option<Finding> {
         return None;
     }
     let witnesses = Witnesses::of(mesh);
-    let fix = if do_most_voters_answer(mesh) {
-        "Most central nodes answer, so check their logs and disks. Leave the edges running."
+    let do_most_run = do_most_voters_answer(mesh);
+    let fix = if do_most_run {
+        "Most central nodes answer, so check their logs, load and disks. Leave the edges running."
     } else if unreachable_members(mesh).any(|node| witnesses.is_running(&node.name)) {
         "Other nodes still hear the missing ones, so open UDP between the central nodes. Leave the edges running."
     } else {
@@ -110,7 +123,7 @@ fn majority(mesh: &MeshSnapshot) -> Option<Finding> {
     Some(
         finding
             .critical_if(true)
-            .open_after(ELECTION_TIME)
+            .open_after(if do_most_run { RESTART_TIME } else { ELECTION_TIME })
             .explains([Component::Majority])
             .depends_on([Component::Log]),
     )
@@ -166,6 +179,17 @@ impl<'a> Witnesses<'a> {
                 && self.silent.values().any(|silent| !silent.contains(node)))
     }
 
+    fn has_reported(&self, edge: &Name) -> bool {
+        self.mesh.reports.get(edge).is_some_and(|last| self.mesh.now.since(last.at) < MAX_REPORT_DELAY)
+    }
+
+    /// Whether `far`, which `near` does not hear, runs and has not contradicted that. A busy node is merely late.
+    fn is_cut(&self, near: &Name, far: &Name) -> bool {
+        let last = self.mesh.reports.get(far).filter(|_last| self.has_reported(far));
+        let silent = self.silent.get(far).copied().or_else(|| last.map(|last| &last.latest.silent_nodes.0));
+        self.is_running(far) && silent.is_none_or(|silent| silent.contains(near))
+    }
+
     /// Completes the finding about a node that this one does not hear.
     fn silence(&self, finding: Finding, node: &Name, region: &RegionName) -> Finding {
         finding
@@ -182,7 +206,7 @@ impl<'a> Witnesses<'a> {
         let mesh = self.mesh;
         let edges = mesh.edges_in(region);
         let site = mesh.agreed.ids.region(region);
-        let is_drained = site.is_some_and(|site| mesh.agreed.orders.in_force(mesh.at).contains_key(&site));
+        let is_drained = is_drained(mesh, region);
         // Edges that shut down are unlisted, but the plan still misses their region's servers.
         let is_stopped =
             edges.is_empty() && !is_drained && site.is_some_and(|site| mesh.agreed.plan.down.contains(site));
@@ -223,8 +247,10 @@ impl<'a> Witnesses<'a> {
         }
         for (witness, silent) in &self.silent {
             let Some(near) = mesh.nodes.get(*witness) else { continue };
-            for far in
-                silent.iter().filter(|node| self.is_running(node)).filter_map(|node| mesh.nodes.get(node))
+            for far in silent
+                .iter()
+                .filter(|node| self.is_cut(witness, node))
+                .filter_map(|node| mesh.nodes.get(node))
             {
                 let mut regions = [near.region.clone(), far.region.clone()];
                 regions.sort();
@@ -246,6 +272,7 @@ impl<'a> Witnesses<'a> {
             .instance(&to)
             .evidence(evidence.join("\n"))
             .open_after(NOTICE_TIME)
+            .depends_on([Component::Majority, Component::Region(from.clone()), Component::Region(to.clone())])
             .explains([Component::Link(from), Component::Link(to)])
         });
         findings.collect()

@@ -7,8 +7,8 @@ use base::{Name, RegionName};
 use wire::stored::BucketStatus;
 
 use super::finding::{Component, Finding, joined};
-use super::nodes::RESTART_TIME;
-use crate::api::{AttentionKind, LiveRegionState};
+use super::nodes::{RESTART_TIME, is_drained};
+use crate::api::AttentionKind;
 use crate::config_health::ConfigProblems;
 use crate::live::MeshSnapshot;
 
@@ -93,10 +93,7 @@ fn missing_from_dns(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding>
     // No edge is in the answers before the zone has its certificate.
     let is_zone = |name: &Name| mesh.catalog.dns_zones.values().any(|zone| zone.name == *name);
     let is_new = mesh.certificates.iter().any(|row| row.expires.is_none() && is_zone(&row.name));
-    if evidence.is_empty()
-        || is_new
-        || !matches!(mesh.state(region), LiveRegionState::Up | LiveRegionState::Degraded)
-    {
+    if evidence.is_empty() || is_new || edges.is_empty() || is_drained(mesh, region) {
         return None;
     }
     let mut fix = "check that its edges are ready, and have a public address and TLS";
@@ -116,7 +113,11 @@ fn missing_from_dns(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding>
         "Its clients are sent to other regions.",
         format!("To bring an edge back, {fix}."),
     );
-    let finding = finding.evidence(joined(evidence, "\n")).command("dns status").open_after(RESTART_TIME);
+    let finding = finding
+        .evidence(joined(&evidence, "\n"))
+        .explains(evidence.into_iter().map(Component::Dns))
+        .command("dns status")
+        .open_after(RESTART_TIME);
     let nodes = edges.into_iter().cloned().map(Component::Node);
     Some(finding.depends_on(nodes).depends_on([
         Component::Majority,
@@ -127,11 +128,8 @@ fn missing_from_dns(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding>
 
 /// What the edges say about DNS, unless it is the evidence of a missing region.
 fn dns_advice(mesh: &MeshSnapshot) -> impl Iterator<Item = Finding> {
-    let is_evidence = |text: &str| {
-        mesh.problems.iter().filter_map(|open| open.detail.as_ref()).any(|detail| detail.contains(text))
-    };
     let problems = mesh.checks.dns.values().flat_map(|report| &report.problems);
-    problems.filter(move |problem| !is_evidence(&problem.message)).map(|problem| {
+    problems.map(|problem| {
         let cause = format!("GeoDNS: {}.", problem.message);
         let effect = "Clients may not reach their nearest edge.";
         let finding = Finding::new(
@@ -141,6 +139,6 @@ fn dns_advice(mesh: &MeshSnapshot) -> impl Iterator<Item = Finding> {
             effect,
             format!("To correct it, {}.", problem.fix),
         );
-        finding.instance(&problem.message).notice()
+        finding.instance(&problem.message).notice().depends_on([Component::Dns(problem.message.clone())])
     })
 }

@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -101,7 +102,16 @@ def run_incident(incident: Incident, stack: contextlib.ExitStack) -> None:
 def run_healthy(stack: contextlib.ExitStack) -> None:
     """The demo's traffic, with a restart of each node in its second half."""
     ip("link set lo up")
+    # On a shared disk, other programs' writes would enter the forecast of free space.
+    Path("disk").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64g", "disk", "disk"], check=True)
+    tempfile.tempdir = str(Path("disk").resolve())
     cluster = stack.enter_context(Cluster(str(shutil.which("portolan")), "--traffic"))
+    stack.callback(lambda: Path("nodes.log").write_text(cluster.logs()))
+    # On a busy machine, unoptimized edges take 20 s to load their first configuration, which is rightly reported.
+    wait_for("the start to end", lambda: not cluster.query("status")["problems"], poll_s=2)
+    at_start = logged(cluster.logs(), "opened")
+    require("at most slow edges before the traffic", set(at_start) <= {"edge_lagging"}, at_start)
     webhook = Webhook()
     cluster.apply(
         {"integrations": [{"name": "on-call", "webhook": {"url": Server(webhook).url, "secret": WEBHOOK_SECRET}}]}
@@ -125,7 +135,7 @@ def run_healthy(stack: contextlib.ExitStack) -> None:
     minutes = cluster.query("usage", "--by", "minute")["rows"]
     require("every minute has traffic", len(minutes) >= HEALTHY_S / 60, minutes)
     opened = logged(cluster.logs(), "opened") + kinds(webhook.problems("opened"))
-    require("no problem in any log or at the webhook", not opened, opened)
+    require("no problem in any log or at the webhook", opened == at_start, opened)
 
 
 def run_apart(name: str) -> bool:
