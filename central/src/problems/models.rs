@@ -7,7 +7,8 @@ use base::{Blame, Code, ModelName, Name, RegionName};
 use upstream::TripReason;
 use wire::regions::{ReplicaProblemKind, SiteName};
 
-use super::failures::{FailingName, describe, failed_requests, failing_names, list};
+use super::failures::{FailingName, describe, failed_requests, failing_names, list, with_members};
+use super::providers::outage;
 use super::{Component, Finding, shell_word};
 use crate::api::AttentionKind;
 use crate::live::MeshSnapshot;
@@ -209,8 +210,11 @@ fn is_overload(failing: &FailingName<'_>) -> bool {
 fn overloaded(mesh: &MeshSnapshot, failing: &[FailingName<'_>]) -> Vec<Finding> {
     let finding = |model: &ModelName, evidence: String| {
         let cause = format!("Model {model} is overloaded.");
-        let fix =
-            "Add replicas, raise their `concurrency` if the servers have room, or limit the busiest tenant.";
+        let fix = if sole_provider(mesh, model).is_some() {
+            "Raise the limits of the model or its provider's keys, add a second target, or limit the busiest tenant."
+        } else {
+            "Add replicas, raise their `concurrency` if the servers have room, or limit the busiest tenant."
+        };
         Finding::new(AttentionKind::ModelOverloaded, model, cause, "Its requests wait for a free slot.", fix)
             .evidence(evidence)
             .requests(format!("model:{model}"))
@@ -228,11 +232,29 @@ fn overloaded(mesh: &MeshSnapshot, failing: &[FailingName<'_>]) -> Vec<Finding> 
         }
     }
     for one in failing.iter().filter(|one| is_overload(one) && one.episode.failed_percent().is_some()) {
-        let model = one.episode.sample.model.as_ref().unwrap_or(one.name);
-        let found = finding(model, describe(&one.episode.sample)).with_failures(failing, &[model]);
+        let sample = &one.episode.sample;
+        let model = sample.model.as_ref().unwrap_or(one.name);
+        // A provider's own refusal is one problem, whether requests or attempts show it.
+        let is_of_upstream = sample.upstream.as_ref().is_some_and(|upstream| !upstream.is_of_key);
+        let found = match sole_provider(mesh, model) {
+            Some(provider) if is_of_upstream => {
+                outage(provider, &[model], sample.code).evidence(describe(sample))
+            }
+            _own_limit => finding(model, describe(sample)),
+        };
+        let found = found.with_failures(failing, &[model]);
         all.insert(model, found.depends_on(one.targets.iter().cloned().map(Component::Model)));
     }
     all.into_values().collect()
+}
+
+/// The provider of a model, or of its wildcard, that has no replicas.
+fn sole_provider<'a>(mesh: &'a MeshSnapshot, name: &ModelName) -> Option<&'a Name> {
+    let models = &mesh.catalog.models;
+    let names = with_members(&mesh.catalog, [name]);
+    let wildcard = names.iter().find(|one| one.wildcard_prefix().is_some());
+    let model = models.get(name).or_else(|| models.get(wildcard?))?;
+    model.provider.as_ref().filter(|_provider| model.replicas.is_empty())
 }
 
 fn unexplained(mesh: &MeshSnapshot, failing: &FailingName<'_>) -> Option<Finding> {

@@ -88,7 +88,7 @@ fn silent_models(mesh: &MeshSnapshot) -> BTreeMap<&Name, Vec<&SilentModel>> {
     all
 }
 
-fn outage(provider: &Name, models: &[&ModelName], code: Code) -> Finding {
+pub(super) fn outage(provider: &Name, models: &[&ModelName], code: Code) -> Finding {
     const WAIT: &str =
         "Check the provider's status page. A route with a second target keeps requests served.";
     let (fault, fix) = match code {

@@ -158,6 +158,18 @@ fn refusals_for_lack_of_capacity_are_an_overload_while_they_go_on() {
 }
 
 #[test]
+fn a_busy_hosted_model_needs_no_replicas() {
+    let mut mesh = running_mesh();
+    send(&mut mesh, 5, &both("large")[1..], &failure(Code::QueueFull, None));
+    assert!(!only(&mesh, Kind::ModelOverloaded).fix.contains("replicas"));
+    let busy = failure(Code::ModelOverloaded, Some(UpstreamFailure::default()));
+    send(&mut mesh, 5, &both("large")[1..], &busy);
+    let id = only(&mesh, Kind::ProviderFailing).id;
+    send(&mut mesh, 5, &both("large"), &busy);
+    assert_eq!(only(&mesh, Kind::ProviderFailing).id, id);
+}
+
+#[test]
 fn failures_at_an_edge_below_level_4_are_found_in_its_traffic() {
     let mut mesh = running_mesh();
     for _report in 0..3 {
