@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::time::Duration;
 
 use base::disk::DiskOutlook;
 use base::{Feature, Name, RegionName};
@@ -17,6 +18,8 @@ use crate::usage::members::StoreReport;
 
 /// A disk that fills within fewer days gets a notice.
 const DISK_DAYS: f64 = 14.0;
+/// How long that forecast must hold. A new node makes one from 30 s of writes.
+const DISK_TREND_TIME: Duration = Duration::from_secs(120);
 /// A lower limit of open files allows fewer than 8,192 streams.
 const LOW_OPEN_FILES: u64 = 16_384;
 /// The errors of a clock that get a notice. A larger one is a problem.
@@ -267,12 +270,16 @@ fn storage(topic: &str, node: &Name, cause: String, effect: &str, fix: &str) -> 
 /// A disk that is already full is a problem of `machines`.
 fn filling_disk(node: &Name, disk: Option<DiskOutlook>, fix: &str) -> Option<Finding> {
     let disk = disk.filter(|disk| disk.full_in_s > Some(0) && disk.full_in_days() < DISK_DAYS)?;
-    let cause = format!(
-        "The disk of {node} has {} MiB free, and will be full in {:.1} days.",
-        disk.free_bytes >> 20,
-        disk.full_in_days()
-    );
-    Some(storage("filling", node, cause, "Requests under strict budgets may then be refused.", fix))
+    let when = match disk.full_in_s?.div_ceil(3_600) {
+        hours @ ..=48 => format!("within {hours} h"),
+        _longer => format!("in {:.1} days", disk.full_in_days()),
+    };
+    let free = disk.free_bytes >> 20;
+    let cause = format!("The disk of {node} has {free} MiB free, and at this rate will be full {when}.");
+    Some(
+        storage("filling", node, cause, "Requests under strict budgets may then be refused.", fix)
+            .open_after(DISK_TREND_TIME),
+    )
 }
 
 fn clock(member: &Name, skew_ms: i64) -> Option<Finding> {
@@ -366,6 +373,14 @@ mod tests {
             };
             assert_eq!(webhook(&row).map(|finding| finding.item.severity), expected);
         }
+    }
+
+    #[test]
+    fn a_short_forecast_must_last_and_is_given_in_hours() {
+        let disk = DiskOutlook { size_bytes: 9, free_bytes: 1, full_in_s: Some(900) };
+        let finding = filling_disk(&name("eu-1"), Some(disk), "").unwrap();
+        assert!(finding.item.message.ends_with("full within 1 h."));
+        assert_eq!(finding.open_after, DISK_TREND_TIME);
     }
 
     #[test]
