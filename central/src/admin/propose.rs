@@ -78,7 +78,9 @@ impl AdminState {
                 }
             };
             if matches!(command, Command::ChangeCatalog(_) | Command::Rollback { .. } | Command::Revert(_)) {
-                let admitted = self.check_epoch_rate(by, &current).await;
+                let is_removal = matches!(&command, Command::ChangeCatalog(change)
+                    if keys::personal::is_removal(&current, &change.changes));
+                let admitted = if is_removal { Ok(()) } else { self.check_epoch_rate(by, &current).await };
                 admitted.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
                 // Such a token is refused only while no tenant has the name, which this change may end.
                 let revoked = self.revoke_orphaned_tokens().await;

@@ -193,6 +193,25 @@ pub fn revoke(catalog: &Catalog, user: UserHash, is_chosen: impl Fn(&Key) -> boo
     chosen.map(|key| Change::Put(CatalogObject::Key(Key { revoked: true, ..key.clone() }))).collect()
 }
 
+/// Whether `changes` do nothing but remove one person who has a key.
+#[must_use]
+pub fn is_removal(current: &Catalog, changes: &[Change]) -> bool {
+    let [Change::Put(CatalogObject::App(new))] = changes else { return false };
+    let Some(mut expected) = current.apps.get(&(new.tenant.clone(), new.name.clone())).cloned() else {
+        return false;
+    };
+    let (Some(terms), Some(wanted)) = (&mut expected.personal_keys.0, &new.personal_keys.0) else {
+        return false;
+    };
+    let Some(subject) = wanted.removed.iter().find(|entry| !terms.removed.contains(*entry)) else {
+        return false;
+    };
+    Arc::make_mut(terms).removed.insert(subject.clone());
+    // Central assigns it when the change is applied.
+    expected.generation.0 = new.generation.0;
+    expected == *new && find(current, &new.tenant, subject).iter().any(|person| person.subject == *subject)
+}
+
 /// Whether no sign-in can make the key valid again.
 fn has_ended(key: &Key, now: WallMs) -> bool {
     key.revoked || key.expires().is_some_and(|end| end <= now)

@@ -142,6 +142,21 @@ async fn a_removal_outlasts_sign_ins_and_rollbacks_which_also_keep_the_budget() 
 }
 
 #[tokio::test]
+async fn a_tenant_at_its_rate_of_epochs_can_remove_a_person_but_not_readmit_one() {
+    let team = Team::enabled().await;
+    team.mint(&session(&team.world, "bob").await.unwrap()).await;
+    for lifetime_s in 1_000..1_048 {
+        team.operator(TERMS, json!({"lifetime_s": lifetime_s})).await;
+    }
+    for (removed, status) in [(true, 200_u16), (false, 429)] {
+        let reply =
+            as_bearer(&team.world, PERSON, &team.lead, json!({"person": "bob", "removed": removed})).await;
+        assert_eq!(reply.status, status, "{}", reply.json());
+    }
+    team.world.stop().await;
+}
+
+#[tokio::test]
 async fn a_sign_in_renews_keys_only_while_the_person_belongs() {
     let team = Team::enabled().await;
     team.mint(&team.lead).await;
