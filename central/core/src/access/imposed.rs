@@ -62,6 +62,12 @@ impl ImposedRestrictions {
     /// Refuses a tenant admin's change of `old` that loosens a restriction. A key may be deleted, with its budgets.
     pub(super) fn check(&self, old: &CatalogObject, next: &Catalog) -> Result<(), Denial> {
         let id = old.id();
+        if let CatalogObject::Key(key) = old
+            && next.keys.get(&key.name).is_some_and(|new| (&new.tenant, &new.app) != (&key.tenant, &key.app))
+            && self.0.contains_key(&ObjectId::App(key.tenant.clone(), key.app.clone()))
+        {
+            return Err(Denial::needs_mesh_admin(&id, "move it out of an app that an operator restricted"));
+        }
         let Some(imposed) = self.0.get(&id) else { return Ok(()) };
         let loosened = match (old, next.object(&id)) {
             (_, Some(new)) => {

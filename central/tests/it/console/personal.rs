@@ -219,6 +219,8 @@ async fn a_tenants_admin_tightens_but_never_loosens_what_an_operator_set() {
     }
     team.lead("POST /v1/set", set("budget", "acme.personal", "user_limits={4a00000000000001: 6}"), 403).await;
     team.lead(TERMS, json!({"groups": ["a"], "lifetime_s": 60, "budget": {"limit": 4}}), 200).await;
+    team.operator("/v1/keys", json!({"name": "inside", "tenant": "acme", "app": "personal-keys"})).await;
+    team.lead("POST /v1/set", set("key", "inside", "app=chat"), 403).await;
     team.world.stop().await;
 }
 
