@@ -120,7 +120,7 @@ async fn set_person(
             if forms.budget.is_empty() {
                 return Err(AdminError::conflict("personal keys have no budget; first set one for everyone"));
             }
-            let mut limits = object(forms.budget.remove("user_limits").unwrap_or_default());
+            let mut limits = object(forms.budget.shift_remove("user_limits").unwrap_or_default());
             limits.insert(person.user.to_string(), json!(limit));
             limits.retain(|_user, limit| *limit != "default");
             forms.budget.insert("user_limits".to_owned(), Value::Object(limits));
@@ -217,7 +217,7 @@ fn edited_files(
         current.budgets.values().filter(|budget| budget.scope == scope).min_by_key(|budget| budget.id);
     let oldest = oldest.cloned().map(CatalogObject::Budget);
     let budget = oldest.as_ref().map(|budget| object(export_item(current, budget))).unwrap_or_default();
-    let terms = object(app.remove("personal_keys").unwrap_or_default());
+    let terms = object(app.shift_remove("personal_keys").unwrap_or_default());
     let mut forms = PersonalForms { terms: terms.clone(), budget: budget.clone() };
     edit(current, &mut forms)?;
 

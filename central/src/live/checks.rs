@@ -113,10 +113,14 @@ impl LiveView {
     /// Asks the members, unless the last result is recent. Takes a second if one does not answer.
     pub(crate) async fn refresh_checks(&self) {
         let _turn = self.checks.members_turn.lock().await;
-        if self.checks.latest().members.is_some_and(|check| self.host.now() < check.at + MEMBERS_TTL) {
+        let members = self.status.consensus.status().members;
+        let is_current = |check: Arc<MemberCheck>| {
+            self.host.now() < check.at + MEMBERS_TTL
+                && members.iter().all(|member| check.reachable.contains_key(&member.node.name))
+        };
+        if self.checks.latest().members.is_some_and(is_current) {
             return;
         }
-        let members = self.status.consensus.status().members;
         let MemberViews { mut findings, edges, missing_tokenizers, keys: mut suspended_keys } =
             self.status.views().await;
         suspended_keys.retain(|key| {

@@ -159,6 +159,7 @@ fn keys(mesh: &MeshSnapshot, failing: &[FailingName<'_>]) -> Vec<Finding> {
             rejected.insert((provider, key), Some(&episode.sample));
         }
     }
+    rejected.retain(|(provider, _key), _sample| mesh.catalog.providers.contains_key(*provider));
     for ((provider, key), sample) in rejected {
         let hosted = mesh.catalog.models.values().filter(|model| model.provider.as_ref() == Some(provider));
         let models: Vec<_> = hosted.map(|model| &model.name).collect();

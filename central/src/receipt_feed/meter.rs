@@ -42,10 +42,10 @@ impl SpendMeter {
         for effect in effects {
             match effect {
                 StateEffect::Receipts(receipts) => {
-                    receipts.iter().for_each(|(_edge, one)| self.add(one, taken))
+                    receipts.iter().for_each(|(_edge, one)| self.add(one, taken));
                 }
                 StateEffect::ReceiptsSummed(sums) => {
-                    sums.iter().for_each(|(_count, sum)| self.add(sum, taken))
+                    sums.iter().for_each(|(_count, sum)| self.add(sum, taken));
                 }
                 _other => {}
             }

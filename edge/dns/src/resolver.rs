@@ -150,7 +150,7 @@ impl StubResolver<'_> {
                 Ok(response) => return Ok(response),
                 Err(error) => {
                     failure =
-                        io::Error::new(error.kind(), format!("{kind} query for {name} at {server}: {error}"))
+                        io::Error::new(error.kind(), format!("{kind} query for {name} at {server}: {error}"));
                 }
             }
         }

@@ -391,15 +391,7 @@ impl UpstreamAttempt<'_> {
             passthrough::copy_headers(&parts.headers, &mut headers);
             passthrough::redirect_to_route(&mut headers, &instance.spec.origin, self.call.model.as_str());
         }
-        if let Some(metadata) = self.binary_metadata(&parts.headers) {
-            headers.insert(dialect::openai::extension::METADATA_HEADER, metadata.clone());
-        }
-        if self.call.credential.is_some() {
-            client::copy_quota_headers(&parts.headers, &mut headers);
-        }
-        if self.call.is_verification() {
-            verification::add_announced_limits(&parts.headers, &mut headers, self.shared.host.wall());
-        }
+        self.add_call_headers(&parts.headers, &mut headers);
         if let Some(id) = progress.request_id.take().and_then(|id| HeaderValue::try_from(id).ok()) {
             headers.insert(headers::UPSTREAM_REQUEST_ID, id);
         }
@@ -410,6 +402,19 @@ impl UpstreamAttempt<'_> {
             events.auth = auth;
         }
         Ok(AttemptResponse { status, headers, content })
+    }
+
+    /// Adds the response headers that only some kinds of call get.
+    fn add_call_headers(&self, received: &HeaderMap, headers: &mut HeaderMap) {
+        if let Some(metadata) = self.binary_metadata(received) {
+            headers.insert(dialect::openai::extension::METADATA_HEADER, metadata.clone());
+        }
+        if self.call.credential.is_some() {
+            client::copy_quota_headers(received, headers);
+        }
+        if self.call.is_verification() {
+            verification::add_announced_limits(received, headers, self.shared.host.wall());
+        }
     }
 
     fn now(&self) -> Mono {

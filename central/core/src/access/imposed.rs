@@ -75,7 +75,8 @@ impl ImposedRestrictions {
                 let wanted = restrictions(&new);
                 imposed.iter().find(|name| allowed.get(*name) != wanted.get(*name))
             }
-            (CatalogObject::Key(_), None) => None,
+            // A paused personal key is what keeps its holder from minting another.
+            (CatalogObject::Key(key), None) => key.person().and_then(|_person| imposed.get("`paused`")),
             (CatalogObject::Budget(budget), None)
                 if budget.scope.key().is_some_and(|key| !next.keys.contains_key(key)) =>
             {

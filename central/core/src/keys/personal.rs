@@ -98,6 +98,15 @@ impl Principal {
             .collect()
     }
 
+    /// Whether some tenant has removed the principal from its personal keys.
+    #[must_use]
+    pub fn is_removed(&self, catalog: &Catalog) -> bool {
+        let Self::User { issuer, subject, .. } = self else { return false };
+        let email = self.profile().and_then(|profile| profile.email.as_deref());
+        all_terms(catalog)
+            .any(|(_tenant, terms)| terms.issuer == *issuer && terms.has_removed(subject, email))
+    }
+
     fn belongs(&self, terms: &PersonalKeys) -> bool {
         let Self::User { issuer, subject, groups, .. } = self else { return false };
         let email = self.profile().and_then(|profile| profile.email.as_deref());

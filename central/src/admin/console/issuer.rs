@@ -108,6 +108,11 @@ impl AdminState {
         let user = user.filter(|user| !self.consensus.read(|state| state.is_barred(user)));
         let user = user.ok_or_else(|| failed("the user is on the issuer's deny-list"))?;
         if Grants::of(&user, &catalog).iter().next().is_none() && user.personal_tenants(&catalog).is_empty() {
+            if user.is_removed(&catalog) {
+                return Err(AdminError::forbidden(format!(
+                    "{user} has no role, and was removed from personal keys; an admin can undo that with `portolan people readmit`"
+                )));
+            }
             return Err(without_role(&user, unread));
         }
         self.renew_personal_keys(&user, peer).await;

@@ -149,6 +149,10 @@ fn models(catalog: &Catalog, tenant: &TenantName) -> Vec<base::ModelName> {
     let listed =
         catalog.personal_keys(tenant).map(|terms| terms.models.as_slice()).filter(|names| !names.is_empty());
     let mut allowed = allowed_models(catalog, tenant, listed);
+    // A wildcard's short names, such as `gpt-5-mini`, match no configured name.
+    let is_short = |name: &&base::ModelName| !name.is_pattern() && !allowed.contains(name);
+    let short: Vec<_> = listed.into_iter().flatten().filter(is_short).cloned().collect();
+    allowed.extend(short);
     // Clients are set up with the first name, so the admin's order counts.
     allowed
         .sort_by_key(|name| listed.and_then(|names| names.iter().position(|one| one.covers(name.as_str()))));

@@ -119,7 +119,7 @@ fn dead_replicas_hide_that_their_model_is_down_and_fails() {
     send(&mut mesh, 5, &both("small")[1..], &failure(Code::NoTarget, None));
     only(&mesh, Kind::ModelFailing);
     let unready = |seen: &mut EdgeObservations| {
-        seen.pools.values_mut().for_each(|pool| pool.load = Some(PoolLoadReport::default()))
+        seen.pools.values_mut().for_each(|pool| pool.load = Some(PoolLoadReport::default()));
     };
     observe(&mut mesh, "eu-2", unready);
     assert_eq!(lasting(&mesh)[0].kind, Kind::ModelDown);
@@ -141,7 +141,7 @@ fn a_slow_or_silent_replica_names_where_its_requests_go() {
         let delays =
             vec![ReplicaDelay { model: name("small"), replica: name("a"), delay_ms: 20_000, is_silent }];
         observe(&mut mesh, "eu-1", |seen| {
-            seen.targets.0 = Some(TargetReport { delays, ..TargetReport::default() })
+            seen.targets.0 = Some(TargetReport { delays, ..TargetReport::default() });
         });
         let problem = only(&mesh, kind);
         assert!(problem.effect.contains("other servers in eu") && problem.models.is_empty(), "{problem:?}");
@@ -212,7 +212,7 @@ fn send(mesh: &mut MeshSnapshot, seconds: u32, subjects: &[OutcomeSubject], coun
         pass(mesh, 1, &EDGES);
         let outcomes = subjects.iter().map(|subject| (subject.clone(), counts.clone())).collect();
         observe(mesh, "eu-1", |seen| {
-            seen.targets.0 = Some(TargetReport { outcomes, ..TargetReport::default() })
+            seen.targets.0 = Some(TargetReport { outcomes, ..TargetReport::default() });
         });
     }
 }

@@ -116,6 +116,19 @@ async fn a_person_without_a_role_manages_a_bounded_number_of_own_keys_and_nothin
     team.lead("POST /v1/set", set("key", &last, "paused=true"), 200).await;
     team.call(&bob, &format!("DELETE /v1/me/keys/{last}"), Value::Null, 200).await;
     team.call(&bob, MINT, json!({}), 403).await;
+    team.operator("/v1/set", set("key", &of_lead, "paused=true")).await;
+    team.lead("POST /v1/delete", json!({"kind": "key", "names": [of_lead]}), 403).await;
+    team.world.stop().await;
+}
+
+#[tokio::test]
+async fn a_key_is_offered_the_short_name_of_a_wildcards_model() {
+    let team = Team::enabled().await;
+    let wildcard = "providers: [{name: openai, preset: openai, credential: sk-test}]
+models: [{name: 'openai/*', provider: openai, short_names: true}]";
+    apply(&team.world, wildcard).await;
+    team.operator(TERMS, json!({"models": ["gpt-5-mini", "m"]})).await;
+    assert_eq!(team.lead(MINT, json!({}), 200).await["allowed_models"], json!(["gpt-5-mini", "m"]));
     team.world.stop().await;
 }
 
@@ -128,6 +141,7 @@ async fn a_removal_outlasts_sign_ins_and_rollbacks_which_also_keep_the_budget() 
     let removed =
         team.operator(PERSON, json!({"person": "bob", "removed": true})).await["epoch"].as_u64().unwrap();
     team.call(&bob, OWN, Value::Null, 401).await;
+    assert!(log_in(&team.world, "code=bob.NONCE").await.to_string().contains("people readmit"));
     for back in [1, 2] {
         team.operator("/v1/rollback", json!({"to": removed - back})).await;
         assert_eq!(session(&team.world, "bob").await, None);

@@ -46,7 +46,7 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
                 missing.code = Code::UpstreamError;
             }
             if let Some(provider) = provider.cloned()
-                && failure.as_ref().map_or(times.code.is_none(), |sample| is_of_upstream(sample.code))
+                && failure.as_ref().map_or_else(|| times.code.is_none(), |sample| is_of_upstream(sample.code))
             {
                 let model = target.candidate.served_name().clone();
                 count(OutcomeSubject::Hosted { provider, model }, failure.clone());

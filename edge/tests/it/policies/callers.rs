@@ -28,7 +28,7 @@ impl CallerKind {
             Self::Key => {}
             Self::PersonalKey => bind_key_to_person(catalog),
             Self::OwnCredential => {
-                catalog.providers.get_mut("vendor").unwrap().auth = Auth::Client(base::Only(()))
+                catalog.providers.get_mut("vendor").unwrap().auth = Auth::Client(base::Only(()));
             }
         }
     }
