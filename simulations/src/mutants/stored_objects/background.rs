@@ -60,22 +60,28 @@ pub(super) async fn play(drill: &mut Drill) -> StepResult {
     for (path, status) in &expected {
         require_status(drill, path, status).await?;
     }
-    // Two edges compete for a response that moves a second time.
+    move_again(drill, &moved).await?;
+
+    // The provider must be told of each of its four responses that did not complete.
+    require_counts(drill, &started, (10, 10, 4)).await
+}
+
+/// Two edges compete for a response that moves a second time.
+async fn move_again(drill: &mut Drill, moved: &str) -> StepResult {
+    let [stopped, restarted, lost, remote] = EDGES;
     drill.machine(stopped)?.crash();
     drill.start(&[stopped, lost], BUCKET).await?;
     drill.mesh.stop(restarted);
     drill.running.remove(restarted);
     for _poll in 0..10 {
-        require_status(drill, &moved, "in_progress").await?;
+        require_status(drill, moved, "in_progress").await?;
         drill.sleep(1).await;
     }
     drill.expect("settled", remote, (Method::POST, &format!("{moved}/cancel")), 200).await?;
-    require_status(drill, &moved, "cancelled").await?;
+    require_status(drill, moved, "cancelled").await?;
     drill.require_keys("suspended/", 0);
     drill.sleep(10).await;
-
-    // The provider must be told of each of its four responses that did not complete.
-    require_counts(drill, &started, (10, 10, 4)).await
+    Ok(())
 }
 
 /// An edge without a bucket restarts twice.

@@ -67,7 +67,7 @@ fn a_batch_leaves_a_quarter_of_its_tenants_limits() {
         service_tier: Some("default"),
         ..BatchCase::default()
     };
-    let (log, _took) = play(BatchCase { tenant_limits: Some(json!({"concurrency": 24})), ..case.clone() });
+    let (log, _took) = play(BatchCase { tenant_limits: Some(json!({"concurrency": 24})), ..case });
     assert_eq!((log.peak, log.at_flex), (18, 0));
     let (_log, took) = play(BatchCase { tenant_limits: Some(json!({"requests_per_min": 180})), ..case });
     assert!(took.as_secs() < 90, "{took:?}");
