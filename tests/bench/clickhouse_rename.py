@@ -1,4 +1,4 @@
-"""Checks that reports from ClickHouse follow the renaming of a gateway's region. Usage: clickhouse_rename.py PORTOLAN"""
+"""Checks that ClickHouse's reports follow the renaming of a region. Usage: clickhouse_rename.py PORTOLAN"""
 
 import signal
 import sys

@@ -326,9 +326,13 @@ impl PolicyEdge {
             return batch.to_string();
         }
         until(async || (self.batch_calls().await > before).then_some(())).await;
-        self.send(self.post(&format!("/v1/batches/{}/cancel", batch["id"].as_str().unwrap()), ""))
-            .await
-            .text()
+        // A retry that has begun must end under this policy, and not under the next.
+        let cancel = format!("/v1/batches/{}/cancel", batch["id"].as_str().unwrap());
+        until(async || {
+            let reply = self.send(self.post(&cancel, "")).await;
+            (reply.json()["status"] != "cancelling").then(|| reply.text())
+        })
+        .await
     }
 
     /// The number of batches' lines that have a record.

@@ -70,6 +70,9 @@ impl PolicyEdge {
             .await;
             edge.use_next_edge();
         }
+        if caller == CallerKind::Key {
+            return edge;
+        }
         edge.caller = caller;
         edge.apply(Policy::None, |_config| {}).await;
         for one in edge.siblings.iter().chain([&edge.world]) {
