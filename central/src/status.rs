@@ -47,7 +47,7 @@ pub(crate) struct StatusCollector {
     pub(crate) silent_nodes: Arc<Lock<Option<BTreeSet<Name>>>>,
 }
 
-/// What the central nodes that answer know.
+/// The status replies of the reachable central nodes.
 #[derive(Debug, Default)]
 pub(crate) struct MemberViews {
     pub(crate) findings: BTreeMap<Name, OwnFindings>,

@@ -45,7 +45,7 @@ pub struct MemberProblem {
     /// The node or provider at fault, if it may be another than the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub about: Option<Name>,
-    /// What clients notice.
+    /// The effect on clients.
     #[serde(default)]
     pub effect: String,
 }

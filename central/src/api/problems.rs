@@ -130,7 +130,7 @@ pub struct AttentionItem {
     /// When it ended, if it is closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMs>,
-    /// What clients notice, in one sentence.
+    /// The effect on clients, in one sentence.
     #[serde(default)]
     pub effect: String,
     /// A query of `portolan requests list` that finds the affected requests.

@@ -1,4 +1,4 @@
-//! What the rules on providers, models and changes read from the edges' reports.
+//! The failures in the edges' reports, for the rules on providers, models and changes.
 
 use std::collections::BTreeSet;
 

@@ -17,7 +17,7 @@ use crate::live::models::has_no_ready_replica;
 /// A queue is a problem once it has not been empty for this long.
 const STANDING_QUEUE: Duration = Duration::from_secs(30);
 
-/// What is wrong with a replica. Each hides the later ones at the same replica.
+/// A fault of a replica. Each hides the later ones at the same replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ReplicaFault {
     Check(ReplicaProblemKind),
@@ -286,7 +286,7 @@ fn unexplained(mesh: &MeshSnapshot, failing: &FailingName<'_>) -> Option<Finding
     Some(finding.requests(query).harms([name.clone()]).depends_on(causes))
 }
 
-/// What the requests for a model need.
+/// The components that the requests for a model need.
 fn dependencies(mesh: &MeshSnapshot, name: &ModelName) -> Vec<Component> {
     let model = mesh.catalog.models.get(name);
     let regions =

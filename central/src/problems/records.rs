@@ -68,7 +68,7 @@ pub(super) fn event(item: &AttentionItem) -> EventContent {
     EventContent { kind: kind.to_owned(), text, data: serde_json::to_string(item).unwrap_or_default() }
 }
 
-/// What a caller with `reach` sees of a problem. Of the mesh's problems, a tenant learns only which of its models suffer.
+/// A problem as a caller with `reach` sees it. Of the mesh's problems, a tenant learns only which of its models suffer.
 pub(super) fn shown(item: &AttentionItem, reach: &Reach, catalog: &Catalog) -> Option<AttentionItem> {
     let is_visible = |id| is_visible_id(reach, catalog, &id);
     if *reach == Reach::Mesh {

@@ -126,7 +126,7 @@ fn missing_from_dns(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding>
     ]))
 }
 
-/// What the edges say about DNS, unless it is the evidence of a missing region.
+/// The edges' DNS notices, unless they are the evidence of a missing region.
 fn dns_advice(mesh: &MeshSnapshot) -> impl Iterator<Item = Finding> {
     let problems = mesh.checks.dns.values().flat_map(|report| &report.problems);
     problems.map(|problem| {

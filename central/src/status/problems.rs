@@ -1,4 +1,4 @@
-//! What only a central node itself can see, and tells the others for the list of problems: disks that hang,
+//! A central node's local findings, which it sends to the others for the list of problems: disks that hang,
 //! unreachable providers, wrong sealing keys, stalled joins, wrong clocks and silent nodes.
 
 use std::collections::BTreeSet;

@@ -175,7 +175,8 @@ async fn dispatch(
     body: Bytes,
     state: &mut CallState,
 ) -> Result<StartedResponse, Rejection> {
-    let (ListedRequest { name, line, keys, route, .. }, open) = (listed, state.view().ok_or_else(no_route)?);
+    let ListedRequest { name, line, keys, route, .. } = listed;
+    let open = state.view().ok_or_else(no_route)?;
     let principal = open.caller.principal();
     let arrival = &open.arrival;
     let sender = McpSender {

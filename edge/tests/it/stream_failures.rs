@@ -1,4 +1,4 @@
-//! What a client learns when a provider fails a stream that has started.
+//! The error that a client gets when a provider fails a stream that has started.
 
 use serde_json::{Value, json};
 

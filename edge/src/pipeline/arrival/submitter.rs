@@ -1,4 +1,4 @@
-//! What a batch or a suspended response keeps of the request that created it, so that its calls are attributed and routed
+//! The stored fields of the request that created a batch or a suspended response, so that its calls are attributed and routed
 //! as that request would be.
 
 use base::{Feature, UserHash};

@@ -49,7 +49,7 @@ pub struct EdgeObservations {
     /// The contexts that the servers in its region list, for the models whose output only their context bounds.
     #[serde(default)]
     pub contexts: base::Since<4, BTreeMap<ModelName, base::Tokens>>,
-    /// Its evidence on providers and replicas; `None` below level 4.
+    /// The edge's evidence on providers and replicas; `None` below level 4.
     #[serde(default)]
     pub targets: base::Since<4, Option<super::TargetReport>>,
 }
