@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::{Blame, ModelName, Mono, Name};
 use central_core::EpochRecord;
-use wire::catalog::{CatalogObject, Change, ObjectId};
+use wire::catalog::{Catalog, CatalogObject, Change, Model, ObjectId};
 
 use super::failures::{FailingName, describe, failed_requests, failing_names, list, with_members};
 use super::{Component, Finding};
@@ -55,7 +55,39 @@ fn is_cause(mesh: &MeshSnapshot, record: &EpochRecord, failing: &FailingName<'_>
         Change::Put(object) => mesh.catalog.object(&object.id()).as_ref() == Some(object),
         Change::Remove(_) | Change::SetOwner(_) => mesh.catalog.object(&change.id()).is_none(),
     };
-    record.back.iter().filter(concerns).any(|change| !is_undone(change))
+    // Many settings can make a request invalid. Few can make an upstream fail valid ones.
+    let upstream = episode.sample.upstream.as_ref();
+    let is_outage = upstream.is_some_and(|failure| !matches!(failure.status, Some(400 | 413 | 422)));
+    let mut in_force = record.back.iter().filter(concerns).filter(|change| !is_undone(change));
+    in_force.any(|change| !is_outage || alters_attempts(&mesh.catalog, change))
+}
+
+/// Whether `undo` would change where or how requests are sent. Prices and limits, for example, do not.
+fn alters_attempts(catalog: &Catalog, undo: &Change) -> bool {
+    match (undo, catalog.object(&undo.id())) {
+        (Change::Put(CatalogObject::Model(old)), Some(CatalogObject::Model(new))) => {
+            old.upstream_name() != new.upstream_name() || !is_called_alike(old, &new)
+        }
+        (Change::Remove(_), Some(CatalogObject::Model(added))) => !catalog
+            .models
+            .values()
+            .any(|wildcard| wildcard.is_refined_by(&added) && is_called_alike(wildcard, &added)),
+        (Change::Put(CatalogObject::Provider(old)), Some(CatalogObject::Provider(mut new))) => {
+            new.default_prices.clone_from(&old.default_prices);
+            *old != new
+        }
+        _other => true,
+    }
+}
+
+fn is_called_alike(old: &Model, new: &Model) -> bool {
+    old.provider == new.provider
+        && old.replicas == new.replicas
+        && old.dialect == new.dialect
+        && old.profile == new.profile
+        && old.mapping == new.mapping
+        && old.request == new.request
+        && old.timeouts == new.timeouts
 }
 
 fn finding(record: &EpochRecord, failing: &[FailingName<'_>]) -> Option<Finding> {

@@ -11,7 +11,7 @@ use axum::{Extension, Json};
 use base::{NanoUsd, WallMs};
 use central_core::access::Permission;
 use central_core::events::DisplayCurrency;
-use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, HeaderName};
 use settings::decimal;
 use usage_store::{Dimension, HOUR_MS, PeriodTotals, ReceiptTotal, SpendGroup, SpendPage, SpendQuery};
 
@@ -30,6 +30,8 @@ const CHARTED_ROWS: usize = 10;
 const DEFAULT_PERIOD_MS: u64 = 7 * DAY_MS;
 /// The longest period, in days, which is the longest retention.
 const MAX_PERIOD_DAYS: u64 = 3_660;
+/// The whole hours that a CSV file covers, as an ISO 8601 interval.
+const PERIOD: HeaderName = HeaderName::from_static("x-portolan-period");
 /// The parameters that other queries of usage lack.
 const OWN_PARAMETERS: [&str; 4] = ["step", "format", "period", "time_zone"];
 
@@ -41,7 +43,7 @@ pub(super) fn routes(routes: &mut Routes) {
         .query::<String>("step", "`hour`, `day`, `week` or `month`; by default it depends on the period.")
         .query::<String>(
             "format",
-            "`json`; or all rows as `text/csv`: `statement` in dollars with the period, or `csv`.",
+            "`json`; or all rows as `text/csv`: `statement` in dollars with the period, or `csv`, whose period is in the header `x-portolan-period`.",
         )
         .query::<String>(
             "period",
@@ -108,7 +110,10 @@ async fn spend(
                 ("spend.csv".to_owned(), csv(&report, shown.as_ref()))
             };
             let file = (CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\""));
-            ([(CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()), file], text).into_response()
+            let bounds =
+                [report.since, report.until].map(|at| calendar::local_time(at, &zone).unwrap_or_default());
+            ([(CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()), file, (PERIOD, bounds.join("/"))], text)
+                .into_response()
         })
         .await
 }

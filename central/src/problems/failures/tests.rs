@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::{Code, Epoch, Since, Stamp};
 use central_core::EpochRecord;
-use wire::catalog::{CatalogObject, Change};
+use wire::catalog::{CatalogObject, Change, Model};
 use wire::regions::{
     EdgeObservations, FailureSample, OutcomeCounts, OutcomeSubject, PoolLoadReport, ReplicaDelay,
     ReplicaProblem, ReplicaProblemKind, SilentModel, TargetReport, UpstreamFailure,
@@ -111,6 +111,17 @@ fn a_change_after_which_requests_were_served_is_not_blamed_and_a_later_one_voids
     edit(&mut mesh, "large", 3);
     pass(&mut mesh, 10, &EDGES);
     assert_eq!(lasting(&mesh), []);
+}
+
+#[test]
+fn a_changed_limit_is_blamed_for_invalid_requests_but_not_for_an_outage() {
+    for (code, kind) in [(500, Kind::ProviderFailing), (404, Kind::ModelRetired), (400, Kind::ConfigChange)] {
+        let mut mesh = running_mesh();
+        send(&mut mesh, 5, &both("large"), &answer());
+        edit_with(&mut mesh, "large", 2, |new| new.output_cap = Some(base::Tokens(123_456)));
+        send(&mut mesh, 9, &both("large"), &status(code));
+        only(&mesh, kind);
+    }
 }
 
 #[test]
@@ -224,9 +235,13 @@ fn observe(mesh: &mut MeshSnapshot, edge: &str, adjust: impl FnOnce(&mut EdgeObs
 }
 
 fn edit(mesh: &mut MeshSnapshot, model: &str, epoch: u64) {
+    edit_with(mesh, model, epoch, |new| new.timeouts.total_ms += 1);
+}
+
+fn edit_with(mesh: &mut MeshSnapshot, model: &str, epoch: u64, adjust: impl FnOnce(&mut Model)) {
     let old = mesh.catalog.models[model].clone();
     let mut new = old.clone();
-    new.timeouts.total_ms += 1;
+    adjust(&mut new);
     let [back, forward] = [old, new].map(|model| Change::Put(CatalogObject::Model(Box::new(model))));
     Arc::make_mut(&mut mesh.catalog).apply(forward.clone());
     let record = EpochRecord {

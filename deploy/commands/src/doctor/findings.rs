@@ -84,7 +84,7 @@ impl Area {
 }
 
 impl Severity {
-    /// Deployments depend on the exit code, so the warnings that a working mesh can have for days do not change it.
+    /// Deployments depend on the exit code, so warnings of load and those that a working mesh can have for days do not change it.
     const fn of(item: &AttentionItem) -> Self {
         use AttentionKind as Kind;
         match (item.severity, item.kind) {
@@ -92,6 +92,9 @@ impl Severity {
             | (
                 AttentionSeverity::Warning,
                 Kind::Budget
+                | Kind::SpendSurge
+                | Kind::ModelSlow
+                | Kind::ModelOverloaded
                 | Kind::Unpriced
                 | Kind::Latch
                 | Kind::Dns
@@ -187,6 +190,8 @@ mod tests {
             ("warning", "certificate", 0),
             ("warning", "member_unreachable", 1),
             ("warning", "budget", 0),
+            ("warning", "spend_surge", 0),
+            ("warning", "model_slow", 0),
             ("notice", "storage", 0),
         ] {
             let mut findings = Findings::default();
