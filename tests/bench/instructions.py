@@ -15,7 +15,7 @@ from pathlib import Path
 
 from harness import catalog
 from harness.processes import install
-from overhead import running_portolan
+from overhead import running_portolan, running_serve
 from proxies.cases import CASES, KB, MB
 from proxies.http1 import Load
 from proxies.measure import Trial
@@ -29,9 +29,8 @@ def count(portolan: Portolan, cores: Cores, name: str, directory: Path) -> tuple
     """Returns the instructions of all threads and the number of requests, and saves the profile as NAME.1."""
     case, keys = CASES[name], [catalog.secret(0)]
     workload = case.workload()
-    bodies = workload.bodies(case.model)
+    bodies = workload.bodies(portolan.select(case.model))
     requests = 30 * MB // (len(bodies[-1]) + 10 * KB)
-    portolan.model = case.model
     settings = ["--instr-atstart=no", "--fair-sched=yes", f"--callgrind-out-file={directory / name}"]
     portolan.wrapper = ["valgrind", "--tool=callgrind", *settings]
     portolan.start(cores.one, keys)
@@ -56,12 +55,14 @@ def main() -> None:
     parser.add_argument("portolan", help="a release build")
     parser.add_argument("cases", nargs="*", metavar="CASE", help="default: 1kb")
     parser.add_argument("--out", type=Path, metavar="DIR", help="keep DIR/CASE.1 for callgrind_annotate")
+    parser.add_argument("--serve", action="store_true", help="count plain `serve` with a provider instead")
     options = parser.parse_intermixed_args()
     if unknown := set(options.cases) - set(COUNTABLE):
         parser.error(f"unknown case {', '.join(sorted(unknown))}; choose from {', '.join(COUNTABLE)}")
     install("from_apt valgrind valgrind")
     cores = Cores.of_this_machine()
-    with tempfile.TemporaryDirectory() as scratch, running_portolan(options.portolan, cores) as portolan:
+    running = running_serve if options.serve else running_portolan
+    with tempfile.TemporaryDirectory() as scratch, running(options.portolan, cores) as portolan:
         directory = Path(options.out or scratch).resolve()
         directory.mkdir(parents=True, exist_ok=True)
         for name in options.cases or ["1kb"]:

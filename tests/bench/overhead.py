@@ -23,12 +23,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from harness.cluster import Cluster
+from harness.gateway import Gateway as QuickStart
 from harness.processes import install
+from harness.web import self_signed
 from proxies import plot, system
-from proxies.cases import CASES, GROUPS, KB, OTHER_ROWS, TARGET_ROWS
+from proxies.cases import CASES, GROUPS, KB, OTHER_ROWS, SERVE_ROWS, TARGET_ROWS
 from proxies.gateways import Envoy, Gateway, LiteLlm, Nginx, Site, Upstream
 from proxies.measure import Trial
-from proxies.portolan import Portolan
+from proxies.portolan import Portolan, Serve
 from proxies.report import Results, Verdict
 from proxies.system import Cores, MeasurementError
 from proxies.workloads import text
@@ -67,6 +69,7 @@ def parse_arguments() -> argparse.Namespace:
     add("portolan", help="a release build")
     add("cases", nargs="*", metavar="CASE", help="default: all")
     add("--quick", action="store_true", help="one round of 2 s, without LiteLLM; by default only the cases `targets`")
+    add("--serve", action="store_true", help="measure plain `serve` with a provider; only the cases `serve`")
     add("--rounds", type=count(99), metavar="N", help="measurements per case and gateway (default: 3)")
     add("--seconds", type=positive, help="length of a measurement (default: 5)")
     add("--streams", type=count(4000), default=1000, metavar="N", help="parallel streams (default: 1000)")
@@ -94,7 +97,10 @@ def parse_arguments() -> argparse.Namespace:
             options.profile.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             parser.error(f"--profile: cannot create the directory {options.profile}: {error.strerror}")
-    chosen = options.cases or ([] if options.soak else ["targets"] if options.quick else CASES)
+    if options.serve and (options.soak or set(options.cases) - {"serve", *GROUPS["serve"]}):
+        parser.error(f"--serve has no soak, and only the cases {', '.join(GROUPS['serve'])}")
+    usual = ["serve"] if options.serve else ["targets"] if options.quick else CASES
+    chosen = options.cases or ([] if options.soak else usual)
     options.cases = [name for name in CASES if any(name in GROUPS.get(each, (each,)) for each in chosen)]
     options.rounds = options.rounds or (1 if options.quick else 3)
     options.seconds = options.seconds or (2 if options.quick else 5)
@@ -146,7 +152,8 @@ def run_case(name: str, gateways: list[Gateway], cores: Cores, options: argparse
             continue
         trial = Trial(gateway, workload, case.model, case.connections, case.keys, options.seconds, options.streams)
         if isinstance(gateway, Portolan):
-            gateway.model, trial.profile = case.model, options.profile and options.profile / f"{name}.data"
+            trial.model = gateway.select(case.model)
+            trial.profile = options.profile and options.profile / f"{name}.data"
         gc.collect()
         try:
             sample = trial.run(cores.two if case.two_cores else cores.one, case.load)
@@ -195,10 +202,25 @@ def running_portolan(executable: str, cores: Cores) -> Iterator[Portolan]:
         yield Portolan(site, mesh, cores)
 
 
+@contextlib.contextmanager
+def running_serve(executable: str, cores: Cores) -> Iterator[Portolan]:
+    """Runs the mock, and plain `serve` with the mock as OpenAI."""
+    os.sched_setaffinity(0, cores.load)
+    with contextlib.ExitStack() as stack:
+        upstream = stack.enter_context(contextlib.closing(Upstream(cores.mock)))
+        variables = {"OPENAI_BASE_URL": f"http://127.0.0.1:{upstream.port}/v1"}
+        with system.running_on(cores.one):
+            mesh = stack.enter_context(QuickStart(executable, variables=variables))
+        certificate = mesh.home / "listener.pem"
+        self_signed(certificate)
+        yield Serve(Site(mesh.home, upstream, certificate, certificate.with_suffix(".key"), certificate), mesh, cores)
+
+
 def measure(options: argparse.Namespace, results: Results) -> dict[str, str]:
     """Runs everything, and returns the versions of the gateways."""
     cores = Cores.of_this_machine()
-    with running_portolan(options.portolan, cores) as portolan:
+    running = running_serve if options.serve else running_portolan
+    with running(options.portolan, cores) as portolan:
         gateways = [*other_gateways(options, portolan.site, results), portolan]
         results.checks.append(check("Keys, rate limits and budgets are enforced", portolan.check_enforcement))
         for name in schedule(options.cases, options.rounds):
@@ -225,23 +247,24 @@ def main() -> None:
     except KeyboardInterrupt:
         versions = {}
         results.checks.append(Verdict("The run is complete", False, "interrupted, so rounds and checks are missing"))
-    facts, verdicts = machine.facts(), results.verdicts(TARGET_ROWS)
+    targets = SERVE_ROWS if options.serve else TARGET_ROWS
+    facts, verdicts = machine.facts(), results.verdicts(targets)
     method = f"Medians of {options.rounds} rounds of {options.seconds:g} s; ± is half their range."
     if options.rounds == 1:
         method = f"One round of {options.seconds:g} s, so the noise is unknown."
     context = "\n".join([method, *(f"{name.replace('_', ' ')}: {value}" for name, value in (facts | versions).items())])
-    tables = [results.table(TARGET_ROWS), results.table(OTHER_ROWS), results.soak_table()]
+    tables = [results.table(targets), results.table(OTHER_ROWS), results.soak_table()]
     print(*filter(None, tables), context, "\n".join(map(str, verdicts)), sep="\n\n")
     if (busy := facts["other_programs_cpu_percent"]) > QUIET_PERCENT:
         progress(f"warning: other programs used {busy} % of the CPU; repeat the run on a quiet machine")
     if options.json:
         run = {"machine": facts, "versions": versions}
         run |= {name: getattr(options, name) for name in ("rounds", "seconds", "streams")}
-        judged = {"rows": results.rows(TARGET_ROWS + OTHER_ROWS), "verdicts": list(map(dataclasses.asdict, verdicts))}
+        judged = {"rows": results.rows(targets + OTHER_ROWS), "verdicts": list(map(dataclasses.asdict, verdicts))}
         measured = {"samples": results.samples, "failures": results.failures, "soak": results.soak}
         options.json.write_text(json.dumps(run | judged | measured, indent=1) + "\n")
     if options.plot:
-        if image := plot.svg(results.rows(TARGET_ROWS)):
+        if image := plot.svg(results.rows(targets)):
             options.plot.write_text(image)
         else:
             progress("warning: no plot was written; it needs a case such as 1kb, measured against nginx or Envoy")

@@ -98,6 +98,15 @@ TARGET_ROWS = [
     Row("Memory per stream, KiB", "streams", "stream_kib", 0.9),
 ]
 GROUPS["targets"] = tuple(dict.fromkeys(row.case for row in TARGET_ROWS))
+SERVE_ROWS = [
+    _cpu("1kb", 1),
+    _cpu("100kb", 1.3),
+    Row(f"p99 at {RATE:,} requests/s, ms", "latency", "p99_ms", 1.5),
+    Row("CPU per stream chunk, µs", "streams", "cpu_us", 0.9),
+    Row("Memory per stream, KiB", "streams", "stream_kib", 0.9),
+]
+"""The targets of plain `serve`. Like those above, they are for the packages' profile-guided build."""
+GROUPS["serve"] = tuple(dict.fromkeys(row.case for row in SERVE_ROWS))
 OTHER_ROWS = [
     Row("CPU per request, 1 KB, all nodes, µs", "1kb", "all_nodes_cpu_us"),
     *(_cpu(case) for case in ("10mb", *LINEAR_SERIES["base64"], "1kb-converted", "100kb-converted")),

@@ -11,7 +11,7 @@ from urllib.parse import urlparse
 
 from harness import catalog
 from harness.checks import wait_for
-from harness.cluster import Cluster
+from harness.mesh import Mesh
 from harness.web import Json, Response
 
 from . import system, workloads
@@ -55,23 +55,27 @@ class Portolan(Gateway):
     """The edge `edge-eu` of a mesh that runs during the whole benchmark."""
 
     name = "Portolan"
+    node_name = "edge-eu"
+    default_model = "local"
 
-    def __init__(self, site: Site, mesh: Cluster, cores: Cores) -> None:
+    def __init__(self, site: Site, mesh: Mesh, cores: Cores) -> None:
         super().__init__(site)
-        self.mesh, self.edge, self._cores = mesh, mesh.nodes["edge-eu"], cores
-        self.model = "local"
+        self.mesh, self.edge, self._cores = mesh, mesh.nodes[self.node_name], cores
+        self.model = self.default_model
         """Selects the path of requests, and with it the nodes that are measured. Set it before `start`."""
         self.wrapper: Sequence[str] = ()
         """The command under which `start` runs the edge."""
-        nodes = json.loads((mesh.data / "mesh.json").read_text())["nodes"]
-        self.tls_port = urlparse(next(node["url"] for node in nodes if node["name"] == self.edge.name)).port or 0
         self.port = urlparse(self.edge.url or "").port or 0
         self._records = mesh.data / "records" / self.edge.name
         self._old_records: dict[str, int] = {}
         self._keys, self._served, self._unchecked_starts, self._first_request = 1, 0, 0, ""
-        self._apply_catalog()
+        self._configure()
+        self.mesh.apply({"tenants": [{"name": TENANT}], "apps": [{"tenant": TENANT, "name": "app"}], **_keys([0])})
+        self._await_key(catalog.secret(0))
 
-    def _apply_catalog(self) -> None:
+    def _configure(self) -> None:
+        nodes = json.loads((self.mesh.data / "mesh.json").read_text())["nodes"]
+        self.tls_port = urlparse(next(node["url"] for node in nodes if node["name"] == self.edge.name)).port or 0
         url = f"http://127.0.0.1:{self.site.upstream.port}"
         # The context admits 10 MB of text. Health checks would add requests to the mock's count.
         common = {"context": 20_000_000, "price": {"input": 0.1, "output": 0.4}}
@@ -89,16 +93,17 @@ class Portolan(Gateway):
         ]
         self.mesh.apply(
             {
-                "tenants": [{"name": TENANT}],
-                "apps": [{"tenant": TENANT, "name": "app"}],
                 "providers": [{"name": "mock", "base_url": url}],
                 "models": models,
                 "guardrails": [{"name": "masking", "rules": rules}],
                 "routes": [{"name": "guarded", "targets": ["counted"], "guardrails": ["masking"]}],
-                **_keys([0]),
             }
         )
-        self._await_key(catalog.secret(0))
+
+    def select(self, model: str) -> str:
+        """Sets `model` to the one that serves a case's model here, and returns it."""
+        self.model = self.default_model if model == "local" else model
+        return self.model
 
     def _await_key(self, key: str) -> None:
         wait_for("a new key to reach the edge", lambda: fetch(self.port, CHAT, b"{}", key).status == 400, 120)
@@ -119,10 +124,13 @@ class Portolan(Gateway):
             self.mesh.start(self.edge, wrapper=self.wrapper)
         wait_for("the restarted edge", self._serves)
         wait_for("the first request to be counted", lambda: self._complete_calls() == 1)
+        self._served += 1
+        self._skip_old_records()
+
+    def _skip_old_records(self) -> None:
         # The edge writes its records in batches.
         wait_for("the first record", lambda: self._new_records(self._first_request.encode()))
         self._old_records = {file.name: file.stat().st_size for file in self._records.glob("calls-*.jsonl")}
-        self._served += 1
 
     def _serves(self) -> bool:
         try:
@@ -162,6 +170,9 @@ class Portolan(Gateway):
         self._unchecked_starts -= 1
         wait_for(f"the metrics to count {count} requests", lambda: self._complete_calls() == count + 1, 20, 0.2)
         require(self._metric("portolan_records_dropped") == 0, "the edge has dropped records")
+        self._check_records(count)
+
+    def _check_records(self, count: int) -> None:
         path = f'"served_by":"{SERVED_BY.get(self.model, "local")}'.encode()
         if count <= RECORDS_KEPT:
             wait_for(f"{count} records with {path.decode()}", lambda: self._new_records(path) == count, 20, 0.2)
@@ -172,7 +183,7 @@ class Portolan(Gateway):
         self.mesh.apply(_keys([limited], limits={"requests_per_min": 1}))
         self.mesh.apply(_keys([poor], usd=0.000001))
         self._await_key(catalog.secret(poor))
-        body = workloads.text(1000).bodies("local")[0]
+        body = workloads.text(1000).bodies(self.default_model)[0]
         statuses = [fetch(self.port, CHAT, body, catalog.secret(n)).status for n in (limited, limited, poor, unknown)]
         self._served += statuses.count(200)
         require(statuses[1:] == [429, 402, 401], f"expected 429, 402 and 401, but got {statuses[1:]}")
@@ -184,7 +195,10 @@ class Portolan(Gateway):
     def unbilled(self, count: int) -> int:
         """Requests whose receipts have not reached central, when `count` were sent since `start`."""
         require(self._unchecked_starts == 1, "an earlier measurement failed, so the number of requests is unknown")
-        return self._served + count - sum(int(row["calls"]) for row in self._usage())
+        return self._served + count - self._billed()
+
+    def _billed(self) -> int:
+        return sum(int(row["calls"]) for row in self._usage())
 
     def check_ledger(self) -> str:
         """Every request must have a receipt, and the first key's strict budget must have paid for that key's."""
@@ -201,3 +215,19 @@ class Portolan(Gateway):
         require(not budget["soft"] and budget["spent"] == cost > 0, f"receipts of {cost} nano-dollars, but {budget}")
         require(self.mesh.query("ledger", "check")["balanced"], "the ledger does not balance")
         return f"{calls:,} receipts for as many requests; the budget was charged their cost; the ledger balances"
+
+
+class Serve(Portolan):
+    """The quick start's one process, with central, a wildcard and built-in prices."""
+
+    node_name = "serve"
+    default_model = "gpt-4.1-mini"
+
+    def _configure(self) -> None:
+        """The first start has added the provider."""
+
+    def _skip_old_records(self) -> None:
+        """Plain `serve` writes no record files."""
+
+    def _check_records(self, count: int) -> None:
+        wait_for("every request to have a receipt", lambda: self._billed() == self._served, 120, 0.2)
