@@ -5,7 +5,7 @@ use central_core::rollouts::RolloutPhase;
 use serde::{Deserialize, Serialize};
 use wire::catalog::rollout::RolloutCheck;
 
-/// Request body of `POST /v1/rollouts`. An absent setting has the default that `docs/reference/cli.md` states.
+/// Request body of `POST /v1/rollouts`. An absent setting has the default of `portolan routes rollout start`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartRolloutRequest {
