@@ -1,6 +1,4 @@
-//! The bytes of files. On disk each is one file. In the bucket it is a series of parts of equal size, so that no request
-//! buffers much and a batch's results can grow. In both places it is read in whole parts, which are compared with
-//! the checksums in its entry.
+//! The bytes of files. A file is read in whole parts, which are compared with the checksums in its entry.
 
 use std::io;
 use std::ops::Range;
@@ -11,14 +9,13 @@ use base::TenantId;
 use bytes::Bytes;
 use egress::ChunkStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use runtime::{DiskFile, Host, Lock, OpenMode};
+use runtime::{Host, Lock};
 use serde::{Deserialize, Serialize};
 
 use super::batch::ResultFile;
 use super::files::RESULT_PURPOSE;
 use super::store::{ObjectStore, StoredEntry, StoredObject};
-use crate::pipeline::store::bucket::{Bucket, tenants};
-use crate::pipeline::store::storage::ignore_not_found;
+use crate::pipeline::store::storage::file::{FileAccess, StorageFile};
 use crate::pipeline::upload::temp_file::{CHUNK_BYTES, StoredBytes};
 use crate::rejection::BUCKET_UNAVAILABLE;
 
@@ -27,7 +24,7 @@ const UPLOAD_PART_BYTES: usize = 1 << 20;
 pub(super) const RESULT_PART_BYTES: usize = 128 << 10;
 
 /// The bytes that one upload or download has in flight.
-const WINDOW_BYTES: usize = 2 << 20;
+pub(super) const WINDOW_BYTES: usize = 2 << 20;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -49,15 +46,10 @@ pub(super) struct Checksums(Vec<u32>);
 pub(super) struct ContentReader {
     host: Host,
     content: Content,
-    source: ContentSource,
+    /// `None` for empty content, such as the results of a batch that has not started.
+    file: Option<StorageFile>,
     /// The last bytes that were read for a batch, and their offset.
     cache: Lock<(u64, Bytes)>,
-}
-
-/// The place of a file's bytes.
-enum ContentSource {
-    Disk(StoredBytes),
-    Bucket(Arc<Bucket>),
 }
 
 impl Checksums {
@@ -116,12 +108,9 @@ impl Content {
         }
     }
 
-    /// Writes `data` at the offset of a part.
-    pub(super) async fn put(&self, bucket: &Bucket, at: u64, data: &Bytes) -> io::Result<()> {
-        let parts = (at..).step_by(self.part_bytes).zip(data.chunks(self.part_bytes));
-        let parts: Vec<_> = parts.map(|(at, part)| (self.key(at), data.slice_ref(part))).collect();
-        bucket.register(&self.tenant).await?;
-        bucket.put_all(&parts).await
+    /// Skips verification, so that a damaged file can still be moved. The checksums move with its entry.
+    pub(super) fn unchecked(&self) -> Self {
+        Self { checksums: Checksums::default(), ..self.clone() }
     }
 
     /// Checks `data`, which starts at the offset of a part.
@@ -134,83 +123,56 @@ impl Content {
         tracing::error!(file = self.id, at, "a stored file does not match its checksum");
         Err(io::ErrorKind::InvalidData.into())
     }
-
-    fn key(&self, at: u64) -> String {
-        tenants::key(tenants::DATA, &self.tenant, &format!("{}@{}", self.id, at / self.part_bytes as u64))
-    }
 }
 
 impl ObjectStore {
-    /// Stores `range` of `source` as the start of a file, durably.
-    pub(super) async fn write(
-        &self,
-        content: &Content,
-        source: &StoredBytes,
-        range: Range<u64>,
-    ) -> io::Result<()> {
+    /// Stores a file durably. Each of the `windows` but the last has [`WINDOW_BYTES`].
+    pub(super) async fn write(&self, content: &Content, mut windows: ChunkStream) -> io::Result<()> {
+        let file = self.open_file(content, FileAccess::WriteFrom(0)).await?;
         let mut at = 0;
-        if let Some(bucket) = self.bucket() {
-            let mut windows = source.read(range, WINDOW_BYTES);
-            while let Some(window) = windows.try_next().await? {
-                content.put(bucket, at, &window).await?;
-                at += WINDOW_BYTES as u64;
-            }
-            return Ok(());
+        while let Some(window) = windows.try_next().await? {
+            file.write_at(at, window).await?;
+            at += WINDOW_BYTES as u64;
         }
-        let file = self.create_file(content).await?;
-        let mut chunks = source.read(range, CHUNK_BYTES);
-        while let Some(chunk) = chunks.try_next().await? {
-            file.write_at(at, chunk).await?;
-            at += CHUNK_BYTES as u64;
-        }
-        file.sync_data().await
+        file.sync().await
     }
 
     pub(super) async fn read(&self, content: Content) -> io::Result<ChunkStream> {
-        let offsets = (WINDOW_BYTES as u64..content.bytes).step_by(WINDOW_BYTES);
-        let reader = Arc::new(self.reader(content).await?);
+        let end = content.bytes;
+        let mut windows = self.reader(content).await?.into_windows(end);
         // A failure before the response starts can still be reported.
-        let first = reader.get(0..WINDOW_BYTES as u64).await?;
-        let rest = stream::iter(offsets).then(move |at| {
-            let reader = Arc::clone(&reader);
-            async move { reader.get(at..at + WINDOW_BYTES as u64).await }
-        });
+        let first = windows.try_next().await?;
         // Small pieces show that a slow reader is still reading.
         let split = |window: Bytes| {
             let pieces: Vec<io::Result<_>> =
                 window.chunks(CHUNK_BYTES).map(|piece| Ok(window.slice_ref(piece))).collect();
             stream::iter(pieces)
         };
-        Ok(stream::iter([Ok(first)]).chain(rest).map_ok(split).try_flatten().boxed())
+        Ok(stream::iter(first.map(Ok)).chain(windows).map_ok(split).try_flatten().boxed())
     }
 
     pub(super) async fn reader(&self, content: Content) -> io::Result<ContentReader> {
-        let source = match self.bucket() {
-            Some(bucket) => ContentSource::Bucket(Arc::clone(bucket)),
-            None => ContentSource::Disk(self.open_file(&content).await?),
-        };
-        Ok(ContentReader { host: self.host.clone(), content, source, cache: Lock::default() })
+        let is_empty = content.bytes == 0;
+        let file = if is_empty { None } else { Some(self.open_file(&content, FileAccess::Read).await?) };
+        Ok(ContentReader { host: self.host.clone(), content, file, cache: Lock::default() })
     }
 
-    /// Opens a file on disk. A batch that has not started has no result files yet.
-    pub(super) async fn open_file(&self, content: &Content) -> io::Result<StoredBytes> {
-        if content.bytes == 0 {
-            return Ok(StoredBytes::Memory(Bytes::new()));
-        }
-        Ok(StoredBytes::of(self.host.disk().open(&self.data_path(&content.id), OpenMode::Read).await?))
-    }
-
-    /// Creates an empty file on disk.
-    pub(super) async fn create_file(&self, content: &Content) -> io::Result<Box<dyn DiskFile>> {
-        let disk = self.host.disk();
-        let path = self.data_path(&content.id);
-        disk.create_dir_all(&self.dir).await?;
-        ignore_not_found(disk.remove(&path).await)?;
-        disk.open(&path, OpenMode::Create).await
+    pub(super) async fn open_file(&self, content: &Content, access: FileAccess) -> io::Result<StorageFile> {
+        self.storage.open_file(&content.tenant, &content.id, content.part_bytes, access).await
     }
 }
 
 impl ContentReader {
+    /// Reads the parts before the offset `end`, [`WINDOW_BYTES`] at a time.
+    pub(super) fn into_windows(self, end: u64) -> ChunkStream {
+        let reader = Arc::new(self);
+        let read = move |at: u64| {
+            let reader = Arc::clone(&reader);
+            async move { reader.get(at..end.min(at + WINDOW_BYTES as u64)).await }
+        };
+        stream::iter((0..end).step_by(WINDOW_BYTES)).then(read).fuse().boxed()
+    }
+
     /// Up to `limit` bytes from the start of a range. Waits while the bucket is down.
     pub(super) async fn read_prefix(&self, range: Range<u64>, limit: usize) -> io::Result<Bytes> {
         if range.is_empty() {
@@ -233,18 +195,8 @@ impl ContentReader {
     async fn get(&self, range: Range<u64>) -> io::Result<Bytes> {
         let content = &self.content;
         let end = range.end.next_multiple_of(content.part_bytes as u64).min(content.bytes);
-        let data = match &self.source {
-            ContentSource::Disk(file) => file.read_prefix(range.start..end, usize::MAX).await?,
-            ContentSource::Bucket(bucket) => {
-                let keys: Vec<_> =
-                    (range.start..end).step_by(content.part_bytes).map(|at| content.key(at)).collect();
-                let mut data = Vec::new();
-                for part in bucket.get_all(&keys).await? {
-                    data.extend_from_slice(&part.ok_or(io::ErrorKind::NotFound)?.body);
-                }
-                data.into()
-            }
-        };
+        let file = self.file.as_ref().ok_or(io::ErrorKind::UnexpectedEof)?;
+        let data = file.read(range.start..end).await?;
         if range.start + data.len() as u64 != end {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use wire::stored::ObjectOwner;
 
-use super::content::{Checksums, Content};
+use super::content::{Checksums, Content, WINDOW_BYTES};
 use super::store::{ObjectStore, RETENTION_S, StoredEntry, StoredObject, not_found};
 use super::{StoredObjects, locate};
 use crate::identity::Caller;
@@ -61,8 +61,7 @@ pub(crate) async fn upload(
     let filename = part.head.filename.iter().flat_map(|name| name.chars()).take(255).collect();
     let checksums = Checksums::of_upload(&form.stored, part.range.clone()).await?;
     let file = StoredFile { filename, purpose: purpose.to_owned(), bytes: part.size(), checksums };
-    let source = form.stored.clone();
-    let range = part.range.clone();
+    let windows = form.stored.read(part.range.clone(), WINDOW_BYTES);
     let owner = caller.owner();
     let own = Arc::clone(objects);
     let storing = async move {
@@ -72,7 +71,7 @@ pub(crate) async fn upload(
         let entry =
             store.entry(locate::new_id(&own.edge, PREFIX), owner, retention_s, StoredObject::File(file));
         let content = Content::of_file(&entry).ok_or_else(|| not_found(PREFIX))?;
-        store.add(entry, &own.config, store.write(&content, &source, range)).await
+        store.add(entry, &own.config, store.write(&content, windows)).await
     };
     super::run_to_completion(&objects.edge, Box::pin(storing)).await
 }

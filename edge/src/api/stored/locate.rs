@@ -7,13 +7,9 @@
 use std::time::Duration;
 
 use base::{Code, RegionName, RequestId};
-use futures_util::StreamExt as _;
-use futures_util::future::{join, join_all};
-use futures_util::stream::FuturesUnordered;
-use mesh::FrameReceiver;
+use futures_util::future::join;
 use mesh::GONE_AFTER;
 use serde_json::Value;
-use wire::call::CallFailure;
 use wire::control::NodeAddr;
 use wire::exchange::STORED;
 use wire::stored::{StoredOperation, StoredRequest};
@@ -22,6 +18,7 @@ use super::{batch, execute, files, store};
 use crate::api::EndpointRequest;
 use crate::ingress::{BodyEnd, ResponseBody};
 use crate::pipeline::services::Edge;
+use crate::pipeline::store::peers::EdgeSearch;
 use crate::rejection::Rejection;
 
 /// The time until another edge starts its response, and the longest wait for an object that is being moved.
@@ -108,20 +105,22 @@ pub(crate) async fn list(
     let request = StoredRequest { api_key: endpoint.key?, operation };
     let edge = &*endpoint.edge;
     let request = &request;
-    let mut others = Vec::new();
-    for other in &edges {
-        others.push(
-            async move { read_list(edge, ask(edge, other, request, Duration::ZERO).await.ok()?).await },
-        );
+    let mut search = EdgeSearch::new(&edge.node, edge.responses.bucket.is_some(), Duration::ZERO);
+    for other in edges {
+        search.add(other.clone(), true, async move {
+            read_list(edge, ask(edge, &other, request, Duration::ZERO).await.map_err(drop)?).await.ok_or(())
+        });
     }
-    let (own, others) = join(Box::pin(execute(&endpoint.objects, request.clone())), join_all(others)).await;
+    let mut others = Vec::<Value>::new();
+    let collecting = async {
+        while let Some((_other, list)) = search.next().await {
+            others.extend(list);
+        }
+    };
+    let (own, ()) = join(Box::pin(execute(&endpoint.objects, request.clone())), collecting).await;
     let mut all = read_list(edge, own?).await.unwrap_or_default();
-    let mut unreached = 0;
-    for (other, list) in edges.iter().zip(others) {
-        unreached += usize::from(list.is_none() && !shares_bucket(edge, other));
-        all.extend(list.unwrap_or_default());
-    }
-    Ok((all, unreached))
+    all.extend(others);
+    Ok((all, search.failures().count()))
 }
 
 async fn read_list(edge: &Edge, body: ResponseBody) -> Option<Vec<Value>> {
@@ -150,33 +149,22 @@ async fn find(
     let mut edges = allowed_edges(endpoint)?;
     edges.retain(|one| home.as_ref().is_none_or(|home| *home == one.region));
     edges.sort_by_cached_key(|one| (peers.is_silent(&one.name, Duration::ZERO), one.name != creator));
-    let (first, rest) = edges.split_at(edges.len().min(1));
-    for stage in [first, rest] {
-        let mut replies = FuturesUnordered::new();
-        for other in stage {
-            replies.push(async move { (other, ask(edge, other, read, patience).await) });
-        }
-        while let Some((other, reply)) = replies.next().await {
-            match reply {
-                Ok(body) => return Ok((Some(other.clone()), body)),
-                Err(error) if error.code() == Code::Draining => failure = error,
-                Err(_) if shares_bucket(edge, other) || failure.code() != Code::NotFound => {}
-                Err(error) => failure = error,
-            }
-        }
+    let mut search = EdgeSearch::new(&edge.node, edge.responses.bucket.is_some(), TIMEOUT);
+    for (rank, other) in edges.iter().enumerate() {
+        search.add(other.clone(), rank == 0, ask(edge, other, read, patience));
     }
-    Err(failure)
+    if let Some((holder, body)) = search.next().await {
+        return Ok((Some(holder), body));
+    }
+    let moving = search.failed.iter().map(|(_, error)| error).find(|error| error.code() == Code::Draining);
+    let mut errors = moving.into_iter().chain([&failure]).chain(search.failures());
+    Err(errors.find(|error| error.code() != Code::NotFound).unwrap_or(&failure).clone())
 }
 
 fn region_of(edge: &Edge, number: u128) -> Option<RegionName> {
     let nodes = edge.snapshots.nodes();
     let mut regions = [&edge.node.region].into_iter().chain(nodes.iter().map(|node| &node.region));
     regions.find(|region| region_hash(region) == (number & REGION_MASK)).cloned()
-}
-
-/// Such an edge holds objects of its own only while the bucket is being introduced.
-fn shares_bucket(edge: &Edge, other: &NodeAddr) -> bool {
-    edge.responses.bucket.is_some() && other.region == edge.node.region
 }
 
 /// The other edges from which residency allows a client to fetch objects.
@@ -192,24 +180,19 @@ fn allowed_edges(endpoint: &EndpointRequest) -> Result<Vec<NodeAddr>, Rejection>
     Ok(edges)
 }
 
-/// Gives up once the other edge has been silent for `patience`.
 async fn ask(
     edge: &Edge,
     other: &NodeAddr,
     request: &StoredRequest,
     patience: Duration,
 ) -> Result<ResponseBody, Rejection> {
-    let reply = tokio::select! {
-        biased;
-        () = edge.responses.peers.silence(&other.name, patience) => None,
-        reply = edge.host.timeout(TIMEOUT, Box::pin(exchange(edge, other, request))) => reply.ok().flatten(),
+    let peers = &edge.responses.peers;
+    let exchange = Box::pin(async { peers.connect(other).await?.send_request(&STORED, request).await.ok() });
+    let Some((reply, mut receiver)) = peers.ask(&other.name, patience, TIMEOUT, exchange).await else {
+        let message = "The node that stores this object is unreachable. Retry shortly.";
+        return Err(Rejection::new(Code::MeshUnreachable, message));
     };
-    let mut receiver = reply.ok_or_else(|| {
-        Rejection::new(
-            Code::MeshUnreachable,
-            "The node that stores this object is unreachable. Retry shortly.",
-        )
-    })??;
+    reply?;
     Ok(ResponseBody::streaming(&edge.node.stall_monitor, |sender| async move {
         loop {
             match receiver.recv().await {
@@ -219,14 +202,4 @@ async fn ask(
             }
         }
     }))
-}
-
-async fn exchange(
-    edge: &Edge,
-    other: &NodeAddr,
-    request: &StoredRequest,
-) -> Option<Result<FrameReceiver, CallFailure>> {
-    let connection = edge.responses.peers.connect(other).await?;
-    let (reply, receiver) = connection.send_request(&STORED, request).await.ok()?;
-    Some(reply.map(|()| receiver))
 }

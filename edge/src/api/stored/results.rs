@@ -8,42 +8,37 @@ use std::io;
 
 use base::TenantId;
 use bytes::Bytes;
-use runtime::{DiskFile, OpenMode};
+use runtime::Host;
 
 use super::batch::ResultFile;
 use super::content::{Content, RESULT_PART_BYTES, until_available};
 use super::store::ObjectStore;
+use crate::pipeline::store::storage::file::{FileAccess, StorageFile};
 
-/// The file on disk, if the batch is there, and whether it has unsynced lines.
+/// An open result file, and whether it has unsynced lines.
 pub(super) struct ResultWriter {
-    file: Option<Box<dyn DiskFile>>,
+    file: StorageFile,
     is_dirty: bool,
 }
 
 impl ResultWriter {
     /// Discards anything that was written after the last commit.
-    pub(super) async fn open(store: &ObjectStore, results: &ResultFile) -> io::Result<Self> {
-        if store.bucket().is_some() {
-            return Ok(Self { file: None, is_dirty: false });
-        }
-        let disk = store.host.disk();
-        let path = store.data_path(&results.id);
-        let file = match disk.open(&path, OpenMode::Write).await {
-            Err(absent) if absent.kind() == io::ErrorKind::NotFound && results.bytes == 0 => {
-                disk.open(&path, OpenMode::Create).await?
-            }
-            opened => opened?,
-        };
-        file.set_len(results.bytes).await?;
-        Ok(Self { file: Some(file), is_dirty: false })
+    pub(super) async fn open(
+        store: &ObjectStore,
+        tenant: &TenantId,
+        results: &ResultFile,
+    ) -> io::Result<Self> {
+        let content = Content::of_results(tenant, results);
+        let file = store.open_file(&content, FileAccess::WriteFrom(results.bytes)).await?;
+        Ok(Self { file, is_dirty: false })
     }
 
     pub(super) async fn append(&mut self, results: &mut ResultFile, line: Bytes) -> io::Result<()> {
         let at = results.bytes;
         results.checksums.append(at, &line);
         (results.lines, results.bytes, self.is_dirty) = (results.lines + 1, at + line.len() as u64, true);
-        if let Some(file) = &self.file {
-            return file.write_at(at, line).await;
+        if self.file.can_append() {
+            return self.file.write_at(at, line).await;
         }
         let mut tail = Vec::from(std::mem::take(&mut results.tail));
         tail.extend_from_slice(&line);
@@ -52,36 +47,23 @@ impl ResultWriter {
     }
 
     pub(super) async fn sync(&mut self) -> io::Result<()> {
-        match (&self.file, std::mem::take(&mut self.is_dirty)) {
-            (Some(file), true) => file.sync_data().await,
-            _clean => Ok(()),
+        if std::mem::take(&mut self.is_dirty) { self.file.sync().await } else { Ok(()) }
+    }
+
+    /// Moves the whole parts of a committed tail to the file, and with `is_final` the rest too.
+    pub(super) async fn flush(
+        &self,
+        host: &Host,
+        results: &mut ResultFile,
+        is_final: bool,
+    ) -> io::Result<()> {
+        let length = results.tail.len();
+        let due = if is_final { length } else { length - length % RESULT_PART_BYTES };
+        if due == 0 {
+            return Ok(());
         }
+        let at = results.bytes.saturating_sub(length as u64);
+        let data = results.tail.split_to(due);
+        until_available(host, || self.file.write_at(at, data.clone())).await
     }
-}
-
-/// Whether the disk has lost committed bytes of a file, which no retry repairs.
-pub(super) async fn is_lost(store: &ObjectStore, results: &ResultFile) -> io::Result<bool> {
-    let Some(last) = results.bytes.checked_sub(1).filter(|_last| store.bucket().is_none()) else {
-        return Ok(false);
-    };
-    match store.host.disk().open(&store.data_path(&results.id), OpenMode::Write).await {
-        Err(absent) if absent.kind() == io::ErrorKind::NotFound => Ok(true),
-        opened => Ok(opened?.read_at(last, 1).await?.is_empty()),
-    }
-}
-
-/// Moves the whole parts of a committed tail to the bucket, and with `is_final` the rest too.
-pub(super) async fn flush(
-    store: &ObjectStore,
-    tenant: &TenantId,
-    results: &mut ResultFile,
-    is_final: bool,
-) -> io::Result<()> {
-    let length = results.tail.len();
-    let due = if is_final { length } else { length - length % RESULT_PART_BYTES };
-    let Some(bucket) = store.bucket().filter(|_bucket| due > 0) else { return Ok(()) };
-    let content = Content::of_results(tenant, results);
-    let at = results.bytes.saturating_sub(length as u64);
-    let data = results.tail.split_to(due);
-    until_available(&store.host, || content.put(bucket, at, &data)).await
 }

@@ -23,7 +23,7 @@ use serde_json::json;
 use super::batch::{BatchJob, BatchProgress, BatchStatus, ResultFile};
 use super::content::{Content, until_available};
 use super::jsonl::{self, BatchInput, BatchLine};
-use super::results::{self, ResultWriter};
+use super::results::ResultWriter;
 use super::store::{BatchChange, ObjectStore, StoredEntry, StoredObject};
 use super::{StoredObjects, files, leases, submitter};
 use crate::api::EndpointRequest;
@@ -143,7 +143,7 @@ async fn update(store: &ObjectStore, id: &str, token: u64, change: BatchChange<'
     Box::pin(until_available(&store.host, || store.update(id, Some(token), change))).await.map(drop)
 }
 
-/// `None` if a read found the input's bytes gone or damaged, which no retry repairs.
+/// `None` if a file's bytes are gone or damaged, which no retry repairs.
 fn unless_missing<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
         Err(error)
@@ -166,11 +166,11 @@ fn fail_without_input(batch: &mut BatchJob) {
 
 /// Fails a batch whose results so far are gone. Their calls were paid for, and are not made again.
 async fn fail_without_results(store: &ObjectStore, id: &str, token: u64) -> io::Result<()> {
-    let Some(files) = store.get(id).and_then(|entry| Some(entry.running()?.progress.results.clone())) else {
-        return Ok(());
-    };
-    for file in files {
-        if results::is_lost(store, &file).await? {
+    let Some(entry) = store.get(id) else { return Ok(()) };
+    let Some(running) = entry.running() else { return Ok(()) };
+    let tenant = &entry.owner.tenant;
+    for file in &running.progress.results {
+        if file.bytes > 0 && unless_missing(ResultWriter::open(store, tenant, file).await)?.is_none() {
             tracing::error!(batch = id, lines = file.lines, "a batch's result file is missing or truncated");
             let message = format!("The results of {} lines were lost from the node's disk.", file.lines);
             let fail = |batch: &mut BatchJob| {
@@ -229,7 +229,8 @@ pub(super) async fn run(
     };
     let [successes, failures] = &batch.progress.results;
     let progress = batch.progress.clone();
-    let results = [ResultWriter::open(store, successes).await?, ResultWriter::open(store, failures).await?];
+    let successes = ResultWriter::open(store, &entry.owner.tenant, successes).await?;
+    let failures = ResultWriter::open(store, &entry.owner.tenant, failures).await?;
     let endpoint = batch_endpoint(objects, &batch);
     let backoff = (Mono::ZERO, Duration::ZERO);
     let lifetime = entry.created_at..batch.expires_at(&entry);
@@ -240,7 +241,7 @@ pub(super) async fn run(
         entry,
         batch,
         input,
-        results,
+        results: [successes, failures],
         token,
         is_cancelled,
         progress,
@@ -491,8 +492,8 @@ impl BatchRunner<'_> {
         }
         let advance = |batch: &mut BatchJob| batch.progress.clone_from(&self.progress);
         update(self.store, &self.entry.id, self.token, &advance).await?;
-        for file in &mut self.progress.results {
-            results::flush(self.store, &self.entry.owner.tenant, file, false).await?;
+        for (writer, file) in self.results.iter().zip(&mut self.progress.results) {
+            writer.flush(&self.store.host, file, false).await?;
         }
         self.batch.progress.clone_from(&self.progress);
         // A commit lists every open line, so its cost grows with their number.
@@ -517,8 +518,9 @@ impl BatchRunner<'_> {
         self.progress.ending = Some(status);
         self.commit().await?;
         let [successes, failures] = self.progress.results.clone();
-        self.publish(successes, "output").await?;
-        self.publish(failures, "error").await?;
+        let [successes_writer, failures_writer] = &self.results;
+        self.publish(successes_writer, successes, "output").await?;
+        self.publish(failures_writer, failures, "error").await?;
         let now = self.store.now();
         let over = |batch: &mut BatchJob| {
             batch.history.insert(status, now);
@@ -528,13 +530,13 @@ impl BatchRunner<'_> {
     }
 
     /// Makes committed results a file of their own.
-    async fn publish(&self, mut written: ResultFile, kind: &str) -> io::Result<()> {
+    async fn publish(&self, writer: &ResultWriter, mut written: ResultFile, kind: &str) -> io::Result<()> {
         let store = self.store;
         let owner = &self.entry.owner;
         if written.bytes == 0 {
             return store.remove(&owner.tenant, &written.id).await;
         }
-        results::flush(store, &owner.tenant, &mut written, true).await?;
+        writer.flush(&store.host, &mut written, true).await?;
         let file = StoredObject::File(files::StoredFile {
             filename: format!("{}_{kind}.jsonl", self.entry.id),
             purpose: files::RESULT_PURPOSE.to_owned(),

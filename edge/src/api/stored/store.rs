@@ -23,7 +23,7 @@ use super::batch::{self, BatchJob};
 use super::files::{self, StoredFile};
 use super::{StoredObjects, runner};
 use crate::config::FilesConfig;
-use crate::pipeline::store::bucket::tenants::{self, DATA, OBJECTS};
+use crate::pipeline::store::bucket::tenants::{self, OBJECTS};
 use crate::pipeline::store::bucket::{Bucket, unavailable};
 use crate::pipeline::store::storage::{Precondition, Storage};
 use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
@@ -44,8 +44,8 @@ pub(super) type BatchChange<'a> = &'a (dyn Fn(&mut BatchJob) + Sync);
 #[derive(Debug)]
 pub(super) struct ObjectStore {
     pub(super) host: Host,
-    pub(super) dir: PathBuf,
-    storage: Storage,
+    dir: PathBuf,
+    pub(super) storage: Storage,
     /// The objects that are being moved, or just were, each with the time until which clients are told so.
     pub(super) moving: Lock<BTreeMap<String, Mono>>,
     /// Batches that the bucket may have, although their clients got an error.
@@ -356,10 +356,7 @@ impl ObjectStore {
     pub(super) async fn remove(&self, tenant: &TenantId, id: &str) -> io::Result<()> {
         self.storage.delete(&[self.key(tenant, id)]).await?;
         self.entries.lock().remove(id);
-        let Some(bucket) = self.bucket() else { return self.storage.delete(&[format!("{id}.data")]).await };
-        // Parts that remain are orphans.
-        drop(Box::pin(bucket.delete_prefix(&tenants::key(DATA, tenant, &format!("{id}@")))).await);
-        Ok(())
+        self.storage.delete_file(tenant, id).await
     }
 
     /// Removes all objects of the tenants that are deleted, which also ends their batches.
@@ -374,10 +371,6 @@ impl ObjectStore {
         let keys: Vec<_> =
             self.erasing.lock().iter().flat_map(|id| [format!("{id}.json"), format!("{id}.data")]).collect();
         self.storage.delete(&keys).await.map(|()| self.erasing.lock().clear())
-    }
-
-    pub(super) fn data_path(&self, id: &str) -> PathBuf {
-        self.dir.join(format!("{id}.data"))
     }
 
     /// Removes a tenant's oldest finished batches beyond `retain`, since clients cannot delete batches. Their files

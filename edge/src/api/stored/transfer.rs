@@ -73,16 +73,17 @@ impl<'a> Transfer<'a> {
     pub(super) async fn move_to_bucket(&self, shared: &ObjectStore) -> io::Result<()> {
         for mut entry in self.entries.clone() {
             if let Some(content) = Content::of_file(&entry) {
-                shared.write(&content, &self.store.open_file(&content).await?, 0..content.bytes).await?;
+                let reader = self.store.reader(content.unchecked()).await?;
+                shared.write(&content, reader.into_windows(content.bytes)).await?;
             } else if let StoredObject::Batch(batch) = &mut entry.object
                 && !batch.is_finished()
             {
                 for file in &mut batch.progress.results {
                     let content = Content::of_results(&entry.owner.tenant, file);
-                    let data = self.store.open_file(&content).await?;
+                    let reader = self.store.reader(content.unchecked()).await?;
                     let in_parts = file.bytes - file.bytes % RESULT_PART_BYTES as u64;
-                    shared.write(&content, &data, 0..in_parts).await?;
-                    file.tail = data.read_prefix(in_parts..file.bytes, RESULT_PART_BYTES).await?;
+                    file.tail = reader.read_prefix(in_parts..file.bytes, RESULT_PART_BYTES).await?;
+                    shared.write(&content, reader.into_windows(in_parts)).await?;
                 }
             }
             entry.etag = None;

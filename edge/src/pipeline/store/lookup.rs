@@ -151,20 +151,19 @@ impl<'a> Lookup<'a> {
         if open.is_empty() {
             return Ok(None);
         }
-        let mut replies =
-            Replies::new(store, owner, self.caller.residency(), StoreQuery::Foreign(open.clone()));
+        let mut replies = Replies::for_query(store, self.caller, StoreQuery::Foreign(open.clone()));
         self.charge(&replies, open.len())?;
         if let Some(shared) = &store.shared
             && let Some(id) = shared.foreign(owner, &open).await?
         {
             return Ok(Some(id));
         }
-        while let Some(reply) = replies.next().await {
+        while let Some(reply) = replies.receive(store).await {
             if reply.matched.is_some() {
                 return Ok(reply.matched);
             }
         }
-        if replies.missed_by().is_empty() {
+        if replies.failed.is_empty() {
             self.remember_unowned(owner, open);
         }
         Ok(None)
@@ -202,23 +201,23 @@ impl<'a> Lookup<'a> {
     pub(crate) async fn delete(&self, id: &str) -> Result<(), LookupError> {
         let store = self.store;
         let owner = self.caller.owner();
-        let residency = &self.caller.principal().steering.residency;
-        let mut replies = Replies::new(store, &owner, residency, StoreQuery::Delete(id.to_owned()));
+        let mut replies = Replies::for_query(store, self.caller, StoreQuery::Delete(id.to_owned()));
         let charge = self.charge(&replies, 1)?;
         let mut existed = false;
         if let Some(shared) = &store.shared {
             existed = shared.delete(&owner, id).await?;
         }
         existed |= store.delete(&owner, id).await;
-        while let Some(reply) = replies.next().await {
+        while let Some(reply) = replies.receive(store).await {
             existed |= reply.matched.is_some();
         }
         if store.node.host.formats().supports(Feature::SharedResponses) {
-            let missed_by = &replies.missed_by() | &store.peers.unlisted();
+            let mut missed_by = store.peers.unlisted();
+            missed_by.extend(replies.failed.iter().map(|(edge, _error)| edge.name.clone()));
             store.deletions.lock().add(&owner, id, store.node.host.wall(), missed_by);
         }
         self.record_hit(charge.filter(|_charge| existed));
-        if existed { Ok(()) } else { Err(replies.failure().unwrap_or(LookupError::NotFound)) }
+        if existed { Ok(()) } else { Err(*replies.failures().next().unwrap_or(&LookupError::NotFound)) }
     }
 
     /// Counts a query about `ids` ids against the tenant's quota, before it is sent. It is free if there is nowhere to
@@ -261,7 +260,7 @@ impl<'a> Lookup<'a> {
     async fn fetch(&mut self, query: StoreQuery, wanted: &[String]) -> Result<(), LookupError> {
         let store = self.store;
         let owner = &self.caller.owner();
-        let mut replies = Replies::new(store, owner, self.caller.residency(), query.clone());
+        let mut replies = Replies::for_query(store, self.caller, query.clone());
         let charge = self.charge(&replies, wanted.len())?;
         if let Some(shared) = &store.shared {
             let downloaded = store.download(shared, owner, &query, self.download_bytes).await;
@@ -274,8 +273,8 @@ impl<'a> Lookup<'a> {
             }
         }
         while wanted.iter().any(|id| self.local(id).is_none()) {
-            let Some(reply) = replies.next().await else {
-                self.failure = self.failure.or_else(|| replies.failure());
+            let Some(reply) = replies.receive(store).await else {
+                self.failure = self.failure.or_else(|| replies.failures().next().copied());
                 return Ok(());
             };
             for record in reply.records {

@@ -1,12 +1,14 @@
-//! The other edges as holders of stored objects: which exist, and how long to wait for each.
+//! The other edges as holders of stored objects: which exist, how long to wait for each, and the search among them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Role};
+use base::{Mono, Name, RegionName, Role};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use mesh::{MeshConnection, PeerLinks};
-use runtime::Lock;
+use runtime::{BoxFuture, Host, Lock};
 use tokio::sync::watch;
 use wire::control::NodeAddr;
 
@@ -28,6 +30,20 @@ pub(crate) struct PeerEdges {
     silent: watch::Receiver<Arc<BTreeSet<Name>>>,
     last_heard: Lock<BTreeMap<Name, Mono>>,
 }
+
+/// One query to several edges. Those that probably have the object get a head start, until all of them have replied.
+pub(crate) struct EdgeSearch<'a, T, E> {
+    host: &'a Host,
+    asked: FuturesUnordered<EdgeReply<'a, T, E>>,
+    held_back: Vec<EdgeReply<'a, T, E>>,
+    head_start_end: Mono,
+    /// The edges that gave no complete reply.
+    pub(crate) failed: Vec<(NodeAddr, E)>,
+    /// The regions whose buckets have answered. Their edges hold little else.
+    pub(super) covered: BTreeSet<RegionName>,
+}
+
+type EdgeReply<'a, T, E> = BoxFuture<'a, (NodeAddr, Result<T, E>)>;
 
 impl PeerEdges {
     pub(crate) fn new(node: &Arc<NodeContext>, links: PeerLinks, regions: &Arc<RegionSteering>) -> Self {
@@ -67,10 +83,23 @@ impl PeerEdges {
         self.last_heard.lock().get(edge).is_none_or(|at| self.node.host.now().since(*at) >= at_least)
     }
 
-    /// Waits until [`Self::is_silent`] holds.
-    pub(crate) async fn silence(&self, edge: &Name, at_least: Duration) {
-        while !self.is_silent(edge, at_least) {
-            self.node.host.sleep(POLL_INTERVAL).await;
+    /// Runs an exchange with an edge. Gives up after `timeout`, or once the edge has been silent for `patience`.
+    pub(crate) async fn ask<T>(
+        &self,
+        edge: &Name,
+        patience: Duration,
+        timeout: Duration,
+        exchange: BoxFuture<'_, Option<T>>,
+    ) -> Option<T> {
+        let silence = async {
+            while !self.is_silent(edge, patience) {
+                self.node.host.sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = silence => None,
+            reply = self.node.host.timeout(timeout, exchange) => reply.ok().flatten(),
         }
     }
 
@@ -98,6 +127,58 @@ impl PeerEdges {
             .filter(|name| listed.iter().all(|one| one.name != **name))
             .cloned()
             .collect()
+    }
+}
+
+impl<'a, T: Send + 'a, E: Send + 'a> EdgeSearch<'a, T, E> {
+    /// With `has_bucket`, the caller reads this region's bucket itself.
+    pub(crate) fn new(node: &'a NodeContext, has_bucket: bool, head_start: Duration) -> Self {
+        Self {
+            host: &node.host,
+            asked: FuturesUnordered::new(),
+            held_back: Vec::new(),
+            head_start_end: node.host.now() + head_start,
+            failed: Vec::new(),
+            covered: has_bucket.then(|| node.region.clone()).into_iter().collect(),
+        }
+    }
+
+    /// Adds the request to one edge. Nothing is sent before [`Self::next`].
+    pub(crate) fn add(
+        &mut self,
+        edge: NodeAddr,
+        is_likely: bool,
+        request: impl Future<Output = Result<T, E>> + Send + 'a,
+    ) {
+        let reply: EdgeReply<'a, T, E> = Box::pin(async move { (edge, request.await) });
+        if is_likely { self.asked.push(reply) } else { self.held_back.push(reply) }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.asked.is_empty() && self.held_back.is_empty()
+    }
+
+    /// The next successful reply.
+    pub(crate) async fn next(&mut self) -> Option<(NodeAddr, T)> {
+        while !self.is_empty() {
+            let head_start = self.head_start_end.since(self.host.now());
+            let reply = if self.held_back.is_empty() {
+                self.asked.next().await
+            } else {
+                self.host.timeout(head_start, self.asked.next()).await.ok().flatten()
+            };
+            match reply {
+                Some((edge, Ok(reply))) => return Some((edge, reply)),
+                Some((edge, Err(error))) => self.failed.push((edge, error)),
+                None => self.asked.extend(self.held_back.drain(..)),
+            }
+        }
+        None
+    }
+
+    /// The errors of the edges that may have an object which no reply had.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = &E> {
+        self.failed.iter().filter(|(edge, _)| !self.covered.contains(&edge.region)).map(|(_, error)| error)
     }
 }
 

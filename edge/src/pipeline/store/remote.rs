@@ -6,11 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Feature, Name, RegionName, Since};
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use mesh::{FrameReceiver, FrameSender, GONE_AFTER, MeshError, NodeIdentity};
-use runtime::BoxFuture;
-use wire::catalog::Residency;
 use wire::codec;
 use wire::control::NodeAddr;
 use wire::exchange::RESPONSES;
@@ -20,7 +16,9 @@ use wire::stored::ObjectOwner;
 
 use super::bucket::records::BucketRecords;
 use super::lookup::LookupError;
+use super::peers::EdgeSearch;
 use super::{ResponseStore, TICK, table};
+use crate::identity::Caller;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -34,25 +32,13 @@ const EDGES_PER_BUCKET: usize = 2;
 const MAX_REPLY_BYTES: usize = 8 << 20;
 
 /// The replies of other edges to one query.
-pub(super) struct Replies<'a> {
-    store: &'a ResponseStore,
-    pending: FuturesUnordered<BoxFuture<'a, (NodeAddr, Option<StoreReply>)>>,
-    /// The edges that gave no complete reply, each with the error that this causes.
-    failed: Vec<(NodeAddr, LookupError)>,
-    /// The regions whose buckets have answered. Their edges hold little else.
-    covered: BTreeSet<RegionName>,
-}
+pub(super) type Replies<'a> = EdgeSearch<'a, StoreReply, LookupError>;
 
 impl<'a> Replies<'a> {
-    /// Prepares a query to the edges within `residency`. Nothing is sent before [`Self::next`].
-    pub(super) fn new(
-        store: &'a ResponseStore,
-        owner: &ObjectOwner,
-        residency: &Residency,
-        query: StoreQuery,
-    ) -> Self {
-        let home = &store.node.region;
+    /// Prepares a query to the edges within the caller's residency. An edge that has expired is not asked.
+    pub(super) fn for_query(store: &'a ResponseStore, caller: &Caller, query: StoreQuery) -> Self {
         let is_deletion = matches!(query, StoreQuery::Delete(_));
+        let residency = if is_deletion { &caller.principal().steering.residency } else { caller.residency() };
         let mut edges = store.peers.listed();
         edges.retain(|edge| {
             store.node.host.formats().supports(Feature::SharedResponses) && residency.allows(&edge.region)
@@ -60,68 +46,36 @@ impl<'a> Replies<'a> {
         if !is_deletion {
             skip_redundant(store, &mut edges);
         }
-        let is_staged =
-            !is_deletion && store.shared.is_none() && edges.iter().any(|edge| edge.region == *home);
-        let request = Arc::new(request(store, owner, query));
-        let pending = FuturesUnordered::new();
+        let request = Arc::new(request(store, &caller.owner(), query));
+        let has_bucket = store.shared.is_some();
+        let mut search = Self::new(&store.node, has_bucket, REMOTE_DELAY);
         for edge in edges {
             let request = Arc::clone(&request);
-            let is_sibling = edge.region == *home;
-            let has_bucket = if is_sibling {
-                store.shared.is_some()
-            } else {
-                store.bucket_edges.lock().contains(&edge.name)
-            };
-            let patience = if is_deletion || has_bucket { Duration::ZERO } else { GONE_AFTER };
-            let asking: BoxFuture<'a, _> = Box::pin(async move {
-                if is_staged && !is_sibling {
-                    store.node.host.sleep(REMOTE_DELAY).await;
-                }
-                let reply = ask(store, &edge, &request, patience).await;
-                (edge, reply)
+            let is_sibling = edge.region == store.node.region;
+            let is_redundant =
+                if is_sibling { has_bucket } else { store.bucket_edges.lock().contains(&edge.name) };
+            let patience = if is_deletion || is_redundant { Duration::ZERO } else { GONE_AFTER };
+            search.add(edge.clone(), is_sibling || is_deletion || has_bucket, async move {
+                let reply = ask(store, &edge, &request, patience).await.ok_or(LookupError::Unreachable);
+                reply.inspect_err(|_error| store.metrics.count("peer_unreachable"))
             });
-            pending.push(asking);
         }
-        let covered = store.shared.iter().map(|_shared| home.clone()).collect();
-        Self { store, pending, failed: Vec::new(), covered }
+        search
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.pending.is_empty()
-    }
-
-    pub(super) async fn next(&mut self) -> Option<StoreReply> {
-        loop {
-            let (edge, reply) = self.pending.next().await?;
-            let Some(reply) = reply else {
-                self.store.metrics.count("peer_unreachable");
-                self.failed.push((edge, LookupError::Unreachable));
-                continue;
-            };
-            self.store.bucket_edges.lock().remove(&edge.name);
-            match reply.bucket_answered.0 {
-                Some(true) => {
-                    self.store.bucket_edges.lock().insert(edge.name);
-                    self.covered.insert(edge.region);
-                }
-                Some(false) => self.failed.push((edge, LookupError::BucketUnavailable)),
-                None => {}
+    /// Takes the next reply, and notes whether it covers its region's bucket.
+    pub(super) async fn receive(&mut self, store: &ResponseStore) -> Option<StoreReply> {
+        let (edge, reply) = self.next().await?;
+        store.bucket_edges.lock().remove(&edge.name);
+        match reply.bucket_answered.0 {
+            Some(true) => {
+                store.bucket_edges.lock().insert(edge.name);
+                self.covered.insert(edge.region);
             }
-            return Some(reply);
+            Some(false) => self.failed.push((edge, LookupError::BucketUnavailable)),
+            None => {}
         }
-    }
-
-    /// The reason why a record that no reply had may still exist. An edge that has expired is not asked.
-    pub(super) fn failure(&self) -> Option<LookupError> {
-        self.failed
-            .iter()
-            .find(|(edge, _error)| !self.covered.contains(&edge.region))
-            .map(|(_edge, error)| *error)
-    }
-
-    /// The edges that gave no complete reply.
-    pub(super) fn missed_by(&self) -> BTreeSet<Name> {
-        self.failed.iter().map(|(edge, _error)| edge.name.clone()).collect()
+        Some(reply)
     }
 }
 
@@ -177,31 +131,25 @@ fn request(store: &ResponseStore, owner: &ObjectOwner, query: StoreQuery) -> Sto
     StoreRequest { tenant: owner.tenant.name.clone(), query, caller, has_bucket }
 }
 
-/// Gives up once the edge has been silent for `patience`.
 async fn ask(
     store: &ResponseStore,
     edge: &NodeAddr,
     request: &StoreRequest,
     patience: Duration,
 ) -> Option<StoreReply> {
-    tokio::select! {
-        biased;
-        () = store.peers.silence(&edge.name, patience) => None,
-        reply = store.node.host.timeout(REPLY_TIMEOUT, exchange(store, edge, request)) => reply.ok().flatten(),
-    }
-}
-
-async fn exchange(store: &ResponseStore, edge: &NodeAddr, request: &StoreRequest) -> Option<StoreReply> {
-    let connection = store.peers.connect(edge).await?;
-    let (mut sender, mut receiver) = connection.open_request(&RESPONSES, request).await.ok()?;
-    sender.finish().ok()?;
-    let mut reply = store.reply_memory.for_tenant(&request.tenant).buffer();
-    while let Some(frame) = receiver.recv().await.ok()? {
-        if frame.kind == FrameKind::DATA {
-            reply.push(frame.payload).ok()?;
+    let exchange = async {
+        let connection = store.peers.connect(edge).await?;
+        let (mut sender, mut receiver) = connection.open_request(&RESPONSES, request).await.ok()?;
+        sender.finish().ok()?;
+        let mut reply = store.reply_memory.for_tenant(&request.tenant).buffer();
+        while let Some(frame) = receiver.recv().await.ok()? {
+            if frame.kind == FrameKind::DATA {
+                reply.push(frame.payload).ok()?;
+            }
         }
-    }
-    codec::decode_state(&reply.finish()).ok()
+        codec::decode_state(&reply.finish()).ok()
+    };
+    store.peers.ask(&edge.name, patience, REPLY_TIMEOUT, Box::pin(exchange)).await
 }
 
 /// Serves another edge's request.

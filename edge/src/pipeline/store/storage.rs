@@ -1,4 +1,6 @@
-//! One interface to the places that hold stored objects: get, conditional put, delete and list.
+//! One interface to the places that hold stored objects: get, conditional put, delete and list, and files for large contents.
+
+pub(crate) mod file;
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -131,6 +133,6 @@ pub(super) fn verify(bytes: &[u8]) -> Option<&[u8]> {
     (u32::from_le_bytes(*checksum) == crc32c::crc32c(payload)).then_some(payload)
 }
 
-pub(crate) fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
+fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
     result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
 }

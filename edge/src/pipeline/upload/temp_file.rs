@@ -40,7 +40,7 @@ pub(crate) struct UploadWriter<'a> {
 #[derive(Clone, Debug)]
 pub(crate) enum StoredBytes {
     Memory(Bytes),
-    Disk(Arc<(Box<dyn DiskFile>, Option<BodyBuffer>)>),
+    Disk(Arc<(Box<dyn DiskFile>, BodyBuffer)>),
 }
 
 impl TempStorage {
@@ -81,7 +81,7 @@ impl UploadWriter<'_> {
             self.flush().await?;
         }
         Ok(match self.file {
-            Some(file) => StoredBytes::Disk(Arc::new((file, Some(self.held)))),
+            Some(file) => StoredBytes::Disk(Arc::new((file, self.held))),
             None => StoredBytes::Memory(self.buffer.into()),
         })
     }
@@ -99,10 +99,6 @@ impl UploadWriter<'_> {
 }
 
 impl StoredBytes {
-    pub(crate) fn of(file: Box<dyn DiskFile>) -> Self {
-        Self::Disk(Arc::new((file, None)))
-    }
-
     pub(crate) fn payload(&self, range: Range<u64>) -> Payload {
         let stored = self.clone();
         Payload::stored(range.end - range.start, move || stored.read(range.clone(), CHUNK_BYTES))

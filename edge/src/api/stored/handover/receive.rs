@@ -12,6 +12,7 @@ use super::channel::Channel;
 use crate::api::stored::content::Content;
 use crate::api::stored::store::{ObjectStore, StoredEntry};
 use crate::api::stored::{StoredObjects, locate, runner};
+use crate::pipeline::store::storage::file::FileAccess;
 
 /// Serves a handover from another edge of this region, unless this one is stopping too.
 pub(crate) fn accept(
@@ -87,7 +88,6 @@ async fn receive_objects(
 ) -> io::Result<()> {
     let store = &objects.local;
     let mut new = Vec::<&StoredEntry>::new();
-    store.host.disk().create_dir_all(&store.dir).await?;
     for entry in entries {
         // The confirmation of an earlier handover may have been lost.
         let is_new = store.get(&entry.id).is_none();
@@ -112,7 +112,7 @@ async fn receive_content(
     content: &Content,
     is_wanted: bool,
 ) -> io::Result<()> {
-    let file = if is_wanted { Some(store.create_file(content).await?) } else { None };
+    let file = if is_wanted { Some(store.open_file(content, FileAccess::WriteFrom(0)).await?) } else { None };
     let mut at = 0_u64;
     while at < content.bytes {
         let HandoverMessage::Content(length) = channel.receive().await? else {
@@ -125,7 +125,7 @@ async fn receive_content(
         at += length;
     }
     match &file {
-        Some(file) => file.sync_data().await,
+        Some(file) => file.sync().await,
         None => Ok(()),
     }
 }
