@@ -3,6 +3,7 @@
 //!
 //! A mutant counts as caught only if the unmodified product passes with the same seed.
 
+mod client_credentials;
 mod deleted_tenants;
 mod distant_links;
 mod duplicate_identity;
@@ -33,6 +34,8 @@ const OBJECTS: &str = "(objects)";
 const LINKS: &str = "(links)";
 /// The same for the world in which an edge's windows of unstarted calls fill.
 const WINDOWS: &str = "(windows)";
+/// The same for the world in which clients send their own credentials.
+const CREDENTIALS: &str = "(credentials)";
 
 /// The scenarios that are to find a mutant, the likeliest first.
 #[must_use]
@@ -64,6 +67,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::SupersededGoesOn => &[TWINS],
         Mutant::BlockUnverified => &[LINKS],
         Mutant::StartWindowLeaked => &[WINDOWS],
+        Mutant::ClientCallCharged | Mutant::ClientCredentialShared => &[CREDENTIALS],
         Mutant::DeletedTenantKept | Mutant::LostTenantErased => &[DELETIONS],
         Mutant::BatchUnfenced | Mutant::ResponseSavedLate => &[OBJECTS],
         Mutant::HandoverSkipped
@@ -199,6 +203,9 @@ impl MutantSearch {
         if name == WINDOWS {
             return start_window::play(seed, mutant);
         }
+        if name == CREDENTIALS {
+            return client_credentials::play(seed, mutant);
+        }
         if name == TWINS {
             return duplicate_identity::play(seed, mutant);
         }
@@ -241,7 +248,7 @@ mod tests {
         for mutant in Mutant::ALL {
             for name in scenarios(*mutant)
                 .iter()
-                .filter(|name| ![TWINS, OBJECTS, DELETIONS, LINKS, WINDOWS].contains(name))
+                .filter(|name| ![TWINS, OBJECTS, DELETIONS, LINKS, WINDOWS, CREDENTIALS].contains(name))
             {
                 Scenario::load(&directory.join(format!("{name}.toml"))).unwrap();
             }

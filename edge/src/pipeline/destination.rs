@@ -147,7 +147,7 @@ impl Sender<'_> {
         }
         if let Some(provider) = &model.client_provider {
             let is_recipient = role != ModelRole::Shadow && self.client_provider() == Some(provider);
-            require(is_recipient, Denial::OtherClientProvider)?;
+            require(is_recipient || base::mutant!(ClientCredentialShared), Denial::OtherClientProvider)?;
             let is_listing = matches!(self.scenario, Scenario::Any);
             require(is_listing || self.caller.credential.is_some(), Denial::NoClientCredential)?;
         }

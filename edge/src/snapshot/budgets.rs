@@ -148,7 +148,8 @@ pub(crate) fn payers<'a>(
     let of_scenario = attribution.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
     let of_caller = principal.budgets.iter().chain(of_scenario.into_iter().flatten());
     let paid = candidates.clone().filter(|(model, _baseline)| model.client_provider.is_none());
-    let is_all_paid = candidates.all(|(model, _baseline)| model.client_provider.is_none());
+    let is_all_paid = candidates.all(|(model, _baseline)| model.client_provider.is_none())
+        || base::mutant!(ClientCallCharged);
     let only: Option<Vec<_>> =
         (!is_all_paid).then(|| paid.clone().map(|(model, _baseline)| model.index).collect());
     if only.as_ref().is_some_and(Vec::is_empty) {

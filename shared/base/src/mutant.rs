@@ -169,6 +169,10 @@ mutants! {
     ResentTextBilled,
     /// The copy of a call is also held and charged under the caller's budgets.
     ShadowPaidByTenant,
+    /// Budgets count a call that the client's own credential has served.
+    ClientCallCharged,
+    /// A client's credential goes to every provider of a route that takes one.
+    ClientCredentialShared,
     /// A registered replica is removed while the edge that gets its heartbeats is cut off from central.
     UnreachableEdgeIgnored,
     /// A registered replica stays after its heartbeats have stopped.
