@@ -53,6 +53,8 @@ pub(crate) enum FlagEffect {
     ReplicaBound(&'static str),
     /// Refers to a credential in this kind of source.
     Credential(&'static str),
+    /// Replaces the authentication by this scheme.
+    AuthScheme(&'static str),
     /// Gives routing rules.
     RoutingRules,
     /// Gives a guardrail rules with this field and this action.
@@ -214,6 +216,7 @@ impl Flag {
             "fallback" => argument.requires("model"),
             "budget-window" | "budget-time-zone" => argument.requires("budget"),
             "key-file" => argument.conflicts_with("key-env"),
+            "client-credentials" => argument.conflicts_with_all(["key-env", "key-file"]),
             "no-key" => argument.conflicts_with("key"),
             _independent => argument,
         };

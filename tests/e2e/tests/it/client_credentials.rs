@@ -21,12 +21,10 @@ const ANSWER: &str = r#"{"id":"c1","object":"chat.completion","created":1,"model
 const CONFIG: &str = r#"
 providers:
   - {name: own, base_url: "OWN", auth: {scheme: client}, direct: [eu]}
-  - {name: second, base_url: "OTHER", auth: {scheme: client}}
   - {name: company, base_url: "OTHER", credential: sk-company}
   - {name: copies, base_url: "COPIES", credential: sk-company}
 models:
   - {name: "own/*", provider: own, price: {input: 0, output: 0, call: 1}, flat_price: true}
-  - {name: second, provider: second}
   - {name: paid, provider: company, price: {input: 0, output: 0, call: 1}}
   - {name: copy, provider: copies, price: {input: 0, output: 0}}
 routes:
@@ -52,6 +50,8 @@ async fn a_credential_reaches_only_its_provider_costs_nothing_and_fails_alone() 
         CONFIG.replace("OWN", &own.url()).replace("OTHER", &other.url).replace("COPIES", &copies.url);
     let tenant = TenantConfig::new("team");
     tenant.apply(&mesh);
+    let create = ["providers", "create", "second", "--client-credentials", "--model", "second"];
+    mesh.operate(&[&create[..], &["--base-url", other.url.as_str()]].concat()).unwrap();
     let file = mesh.dir().join("own.yaml");
     let logged = "tenants: [{name: team, allow_shadow: true, content_log: {regions: [eu, us, ap]}}]";
     tests::mesh::rewrite(&file, &format!("{config}{logged}"));

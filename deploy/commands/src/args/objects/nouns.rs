@@ -3,7 +3,8 @@
 use wire::catalog::ObjectKind as Kind;
 
 use super::FlagEffect::{
-    self, ApplyTo, Credential, Extra, Field, GuardrailRules, Items, ReplicaBound, Replicas, RoutingRules,
+    self, ApplyTo, AuthScheme, Credential, Extra, Field, GuardrailRules, Items, ReplicaBound, Replicas,
+    RoutingRules,
 };
 use super::{Flag, Noun};
 
@@ -43,6 +44,7 @@ pub(crate) static NOUNS: [Noun; 16] = [
             flag("base-url", "URL", Field("base_url"), "Address of its API [default: the preset's]"),
             KEY_ENV,
             KEY_FILE,
+            flag("client-credentials", "", AuthScheme("client"), "Each client sends its own key, and pays"),
             flag("model", NAMES, Extra, "The models to offer [default: all]"),
         ],
         example: ["anthropic", "--key-env ANTHROPIC_API_KEY", "--key-file new.key"],

@@ -23,6 +23,7 @@ pub(super) fn of_flags(
             FlagEffect::Field(path) | FlagEffect::Items(path) if *values == ["null"] => (path, Value::Null),
             FlagEffect::Field(path) => (path, values.last().map_or(Value::Bool(true), |text| json!(text))),
             FlagEffect::Items(path) => (path, json!(values)),
+            FlagEffect::AuthScheme(scheme) => ("auth", json!({ "scheme": scheme })),
             FlagEffect::Replicas => {
                 ("replicas", replicas(values, options.value("region"), credential.take().as_ref()))
             }
@@ -153,6 +154,13 @@ mod tests {
         let replica = |url| json!({"url": url, "region": "us"});
         assert_eq!(model, json!({"replicas": [replica("http://a"), replica("http://b")]}));
         assert!(fields("models edit m --region us").is_err());
+    }
+
+    #[test]
+    fn clients_credentials_exclude_a_stored_key() {
+        let marked = fields("providers edit p --client-credentials").unwrap();
+        assert_eq!(marked, json!({"auth": {"scheme": "client"}}));
+        assert!(fields("providers create p --client-credentials --key-file /k").is_err());
     }
 
     #[test]

@@ -90,8 +90,7 @@ pub(super) fn defaults(options: &WriteArgs) -> (Value, Vec<ObjectChange>) {
     let preset = options.value("preset").or_else(|| preset(name).map(|_known| name));
     let service = preset.and_then(model_facts::of_preset);
     let detected = detected(service, options);
-    let has_key =
-        detected.is_some() || options.value("key-env").or_else(|| options.value("key-file")).is_some();
+    let has_key = detected.is_some() || names_key(options);
     if let Some(variable) =
         service.and_then(|service| service.key_variables.first()).filter(|_usual| !has_key)
     {
@@ -124,9 +123,13 @@ pub(super) async fn check_variables(admin: &AdminClient, options: &WriteArgs) ->
 
 /// A key that the user did not name goes only to the address at which the provider's SDK would use it.
 fn detected(service: Option<&'static Service>, options: &WriteArgs) -> Option<DetectedProvider> {
-    let is_explicit = ["base-url", "key-env", "key-file"].iter().any(|flag| options.values(flag).is_some())
-        || !options.fields.is_empty();
+    let is_explicit = names_key(options) || options.value("base-url").is_some() || !options.fields.is_empty();
     service.filter(|_service| !is_explicit).and_then(DetectedProvider::of)
+}
+
+/// Whether an option says where the provider's key comes from.
+fn names_key(options: &WriteArgs) -> bool {
+    ["key-env", "key-file", "client-credentials"].iter().any(|flag| options.values(flag).is_some())
 }
 
 /// Refuses a new provider that has neither a preset nor an address.
