@@ -49,7 +49,7 @@ pub use console::{
     PlaygroundRequest, SignedOut,
 };
 pub use credit::{
-    BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
+    BudgetAccount, BudgetHolder, BudgetRow, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
 pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse, MemberProblem};
@@ -132,7 +132,6 @@ use central_core::plan::ChangePlan;
 use central_core::yaml::{ResolvedSecrets, SourceFile};
 use serde::{Deserialize, Serialize};
 use settings::SettingError;
-use wire::catalog::Window;
 
 /// The start of the note, in the text of an `apply`, that lists the restrictions which it lifted.
 pub const WIDER_ACCESS_NOTE: &str = "widens access: ";
@@ -528,30 +527,6 @@ pub struct ModelRow {
     /// Whether the mesh starts its replicas, so that it may have none while it is idle.
     #[serde(default)]
     pub placed: bool,
-}
-
-/// The status of a budget's open window.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct BudgetRow {
-    pub name: Name,
-    /// Human-readable description of the calls that the budget covers.
-    pub scope: String,
-    pub unit: Unit,
-    /// When the budget resets.
-    pub window: Window,
-    pub limit: Amount,
-    /// Settled spending, including crash charges and overruns.
-    pub spent: Amount,
-    /// Granted to edges and not spent.
-    pub held: Amount,
-    /// Credit that may still be granted.
-    pub left: Amount,
-    /// The part of `held` at edges that have expired or lost their data. It is neither spent nor billed.
-    #[serde(default)]
-    pub reserved: Amount,
-    /// The limit less spending, shown as "remaining". A rolling budget counts only recent spending.
-    #[serde(default)]
-    pub unspent: Option<Amount>,
 }
 
 /// Request body of `POST /v1/members`. The node joins as a learner and becomes a voter once it has caught up.

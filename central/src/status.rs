@@ -488,6 +488,7 @@ fn budget_row(budget: &Budget, row: Option<&LedgerRow>) -> api::BudgetRow {
         unit: budget.unit,
         window: budget.window,
         limit: budget.limit,
+        total_limit: row.filter(|_row| budget.is_per_user()).map(|row| row.limit),
         spent: row.map(|row| row.spent).unwrap_or_default(),
         held: row.map(|row| row.outstanding.saturating_add(row.orphaned)).unwrap_or_default(),
         // A window without any credit request yet has its whole limit left.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use base::{Epoch, ModelName, Name, NodeId, Only, RegionName, Since, WallMs};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Change, DEFAULT_KEY, Replica};
+use wire::catalog::{CatalogObject, Change, DEFAULT_KEY, ObjectId, Replica};
 use wire::control::{Hello, NodeAddr};
 use wire::idempotency::ClaimRequest;
 use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
@@ -132,6 +132,8 @@ pub enum Command {
     RenameRegion(Only<4, Box<(crate::catalog::rename::RegionRename, String)>>),
     /// A step of removing a machine, a region, or a lost majority.
     Removal(Only<4, Box<crate::removal::RemovalCommand>>),
+    /// An operator sets these restrictions of an object to the values that they already have.
+    Impose(Only<4, Box<(ObjectId, BTreeSet<String>)>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.
@@ -160,10 +162,12 @@ impl Command {
             let of_keys = commands.iter().filter(|command| matches!(command.inner(), Self::ChangeKeys(_)));
             return of_keys.count() > MAX_INLINE_KEY_COMMANDS || commands.iter().any(Self::is_slow);
         }
+        // A shorter lifetime rewrites all personal keys of the tenant.
+        let sets_terms = |change: &Change| matches!(change, Change::Put(CatalogObject::App(app)) if app.personal_keys.is_some());
         matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))
             || matches!(self, Self::Revert(_) | Self::RenameRegion(_))
             || matches!(self, Self::Recover(command) if matches!(command.step, RecoveryStep::Revoke(_) | RecoveryStep::Expire(_) | RecoveryStep::Incarnations { .. }))
-            || matches!(self, Self::ChangeCatalog(change) if change.changes.len() > MAX_INLINE_CHANGES)
+            || matches!(self, Self::ChangeCatalog(change) if change.changes.len() > MAX_INLINE_CHANGES || change.changes.iter().any(sets_terms))
     }
 }
 

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::Role;
+use base::{Feature, Only, Role, TenantName};
+use central_core::Command;
 use central_core::access::{
-    self, ChangeAuthority, Denial, Grants, Permission, Principal, Reach, SecretOrigin,
+    self, ChangeAuthority, Denial, Grants, ImposedRestrictions, Permission, Principal, Reach, SecretOrigin,
 };
 use central_core::plan::{ResolvedChange, edit};
 use settings::redact;
-use wire::catalog::{Catalog, ObjectId};
+use wire::catalog::{AdminRole, Catalog, ObjectId, Owner};
 
 use super::catalog::known;
 use super::http::error::AdminError;
@@ -101,6 +102,52 @@ impl AdminState {
         next: &Catalog,
     ) -> Result<(), AdminError> {
         Ok(self.authority(by, current).authorize(current, next, SecretOrigin::Generated)?)
+    }
+
+    /// Completes an operator's edit of `paths`. It records the restrictions that already had their values, which no change
+    /// shows, and returns a warning if the tenant has an admin, who can use other keys.
+    pub(super) async fn impose(
+        &self,
+        by: &Actor,
+        id: &ObjectId,
+        paths: &[&str],
+    ) -> Result<Option<String>, AdminError> {
+        let is_budget = matches!(id, ObjectId::Budget(_));
+        let is_operator =
+            by.grants.is_mesh_admin() || (is_budget && by.grants.allows(Permission::CorrectLedger));
+        let (catalog, imposed, level) =
+            self.consensus.read(|state| (state.shared_catalog(), state.imposed().clone(), state.level()));
+        let Some(object) = catalog.object(id).filter(|_object| is_operator) else { return Ok(None) };
+        let mut names = ImposedRestrictions::names_at(&object, paths);
+        let tenant = access::tenant_of(&catalog, &object)
+            .filter(|tenant| !is_budget && !names.is_empty() && self.has_admin(tenant));
+        names.retain(|name| !imposed.contains(id, name));
+        if !names.is_empty()
+            && catalog.owner(id) == Owner::Api
+            && Feature::ImposedRestrictions.exists_at(level)
+        {
+            let command = Command::Impose(Only(Box::new((id.clone(), names))));
+            self.propose_change(command).await.map_err(|error| AdminError::unknown(&error.to_string()))?;
+        }
+        Ok(tenant.map(|tenant| {
+            format!(
+                "! this binds only {id}, and the admins of tenant {tenant} can create other keys; to bind the whole team, \
+                 give the tenant a budget, or use `portolan tenants edit {tenant}`\n"
+            )
+        }))
+    }
+
+    fn has_admin(&self, tenant: &TenantName) -> bool {
+        let now = self.consensus.wall();
+        self.consensus.read(|state| {
+            let mut bindings = state.catalog().role_bindings.values();
+            bindings
+                .any(|binding| binding.role == AdminRole::Admin && binding.tenant.as_ref() == Some(tenant))
+                || state
+                    .admin_tokens()
+                    .listed(now)
+                    .any(|(_hash, token)| token.identity.tenant() == Some(tenant))
+        })
     }
 
     /// The part of `current` that the actor may see.

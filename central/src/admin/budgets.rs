@@ -233,6 +233,7 @@ fn account(
         until: budget.window_end(since),
         accounts: row.map_or_else(|| u64::from(!budget.is_per_user()), |row| row.accounts),
         limit: budget.limit,
+        total_limit: row.filter(|_row| budget.is_per_user()).map(|row| row.limit),
         spent: of(|row| row.spent),
         held: of(|row| row.outstanding.saturating_add(row.orphaned)),
         // A window without any credit request yet has its whole limit left.

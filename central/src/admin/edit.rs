@@ -117,7 +117,7 @@ impl AdminState {
     ) -> Result<ChangeResponse, AdminError> {
         let _turn = self.large_files.lock().await;
         let ids = &self.find_objects(by, request).await?;
-        self.commit_change(by, |current: Arc<Catalog>| async move {
+        let step = |current: Arc<Catalog>| async move {
             let visible = self.visible_catalog(by, &current).await?;
             let files: Result<Vec<_>, String> =
                 ids.iter().map(|id| edit::edited_file(&visible, id, assignments)).collect();
@@ -126,8 +126,13 @@ impl AdminState {
             let is_kept = assignments.iter().all(|assignment| assignment.path() == "paused");
             let overwritten: Vec<_> = ids.iter().filter(|_id| !is_kept).cloned().collect();
             self.edited_step(by, request, &current, files, &overwritten).await
-        })
-        .await
+        };
+        let mut done = self.commit_change(by, step).await?;
+        if let Some(id) = ids.first().filter(|_id| !request.dry_run) {
+            let paths: Vec<_> = assignments.iter().map(Assignment::path).collect();
+            done.text.insert_str(0, &self.impose(by, id, &paths).await?.unwrap_or_default());
+        }
+        Ok(done)
     }
 
     /// Plans generated files, with a warning for those of the `overwritten` objects that the operator's files own.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::TenantName;
-use central_core::access::{ConsoleCommand, Permission};
+use base::{Name, TenantName};
+use central_core::access::{ConsoleCommand, ImposedRestrictions, Permission};
 use central_core::keys::{self, personal};
 use central_core::yaml::{SourceFile, export_item};
 use serde_json::{Map, Value, json};
@@ -87,7 +87,12 @@ async fn set_terms(
         }
         Ok(())
     };
-    admin.edit_personal_keys(&by, &tenant, &edit).await.map(Json)
+    let mut done = admin.edit_personal_keys(&by, &tenant, &edit).await?;
+    if request.paused == Some(true) {
+        let app = ObjectId::App(tenant, app_name()?);
+        done.text.extend(admin.impose(&by, &app, &["personal_keys.paused"]).await?);
+    }
+    Ok(Json(done))
 }
 
 async fn set_person(
@@ -103,16 +108,16 @@ async fn set_person(
             "only an admin of tenant {tenant} may remove or readmit a person"
         )));
     }
-    let person = named_person(&catalog, &tenant, &request.person)?;
+    let (entry, holder) = removal_entry(&catalog, &tenant, &request)?;
     let edit = |current: &Catalog, forms: &mut PersonalForms| {
         let terms = current.personal_keys(&tenant).ok_or_else(|| AdminError::conflict(NOT_ENABLED))?;
         if let Some(is_removed) = request.removed {
             let mut removed = terms.removed.clone();
             if is_removed {
-                removed.insert(person.subject.clone());
+                removed.insert(entry.clone());
             } else {
-                let email = person.email.as_deref().map(str::to_ascii_lowercase);
-                removed.retain(|entry| *entry != person.subject && Some(entry) != email.as_ref());
+                let email = holder.and_then(|person| person.email.as_deref()).map(str::to_ascii_lowercase);
+                removed.retain(|known| *known != entry && Some(known) != email.as_ref());
             }
             forms.terms.insert("removed".to_owned(), json!(removed));
         }
@@ -120,6 +125,7 @@ async fn set_person(
             if forms.budget.is_empty() {
                 return Err(AdminError::conflict("personal keys have no budget; first set one for everyone"));
             }
+            let person = named_person(current, &tenant, &entry)?;
             let mut limits = object(forms.budget.shift_remove("user_limits").unwrap_or_default());
             limits.insert(person.user.to_string(), json!(limit));
             limits.retain(|_user, limit| *limit != "default");
@@ -127,18 +133,42 @@ async fn set_person(
         }
         Ok(())
     };
-    let done = admin.edit_personal_keys(&by, &tenant, &edit).await?;
+    let mut done = admin.edit_personal_keys(&by, &tenant, &edit).await?;
     if request.removed == Some(true) {
-        // Edges already refuse the keys. Their revocation keeps them from returning with the person.
-        admin
-            .change_keys(&by, &|current| personal::revoke(current, person.user, |key| key.tenant == tenant))
-            .await?;
-        for session in admin.consensus.read(|state| state.console_sessions().of_person(person.user, &tenant))
-        {
-            admin.change_sessions(ConsoleCommand::Remove(session)).await?;
+        admin.end_access(&by, &tenant, &entry).await?;
+        if holder.is_none() {
+            done.text.push_str("! nobody of this name has a key, so none was revoked; check the spelling\n");
         }
     }
     Ok(Json(done))
+}
+
+/// The entry of `removed` for the request's person, and the holder of keys with that name. A person without a key needs an
+/// email address or an explicit subject, so that a misspelt name is an error.
+fn removal_entry<'a>(
+    catalog: &'a Catalog,
+    tenant: &TenantName,
+    request: &api::PersonRequest,
+) -> Result<(String, Option<&'a Person>), AdminError> {
+    let name = request.person.as_str();
+    let is_listed =
+        |entry: &str| catalog.personal_keys(tenant).is_some_and(|terms| terms.removed.contains(entry));
+    if let Some(subject) = name.strip_prefix("subject:") {
+        let holder = personal::find(catalog, tenant, subject).into_iter().find(|one| one.subject == subject);
+        return Ok((subject.to_owned(), holder));
+    }
+    if request.removed.is_none() || !personal::find(catalog, tenant, name).is_empty() {
+        return named_person(catalog, tenant, name).map(|person| (person.subject.clone(), Some(person)));
+    }
+    let entry = if is_listed(name) { name.to_owned() } else { name.to_ascii_lowercase() };
+    if is_listed(&entry) || (request.removed == Some(true) && entry.contains('@')) {
+        return Ok((entry, None));
+    }
+    Err(AdminError::not_found(format!(
+        "nobody named {:?} has a personal key of tenant {tenant}, or is removed; remove others by email address or as \
+         subject:ID, and find removed people with `portolan config show app {tenant}/{PERSONAL_APP}`",
+        redact(name)
+    )))
 }
 
 async fn list_people(
@@ -182,6 +212,24 @@ async fn list_people(
 }
 
 impl AdminState {
+    /// Completes the removal of the person whom `entry` names.
+    async fn end_access(&self, by: &Actor, tenant: &TenantName, entry: &str) -> Result<(), AdminError> {
+        // Edges already refuse the keys. Their revocation keeps them from returning with the person.
+        let revoke = |current: &Catalog| -> Vec<_> {
+            let is_ended = |key: &Key| key.tenant == *tenant && current.excludes_holder(key);
+            let people = personal::find(current, tenant, entry).into_iter();
+            people.flat_map(|person| personal::revoke(current, person.user, is_ended)).collect()
+        };
+        self.change_keys(by, &revoke).await?;
+        for session in
+            self.consensus.read(|state| state.console_sessions().of_person(state.catalog(), tenant, entry))
+        {
+            self.change_sessions(ConsoleCommand::Remove(session)).await?;
+        }
+        let app = ObjectId::App(tenant.clone(), app_name()?);
+        self.impose(by, &app, &[ImposedRestrictions::removal_name(entry).as_str()]).await.map(drop)
+    }
+
     async fn edit_personal_keys(
         &self,
         by: &Actor,
@@ -206,8 +254,7 @@ fn edited_files(
     tenant: &TenantName,
     edit: FormEdit<'_>,
 ) -> Result<(Vec<SourceFile>, Vec<ObjectId>), AdminError> {
-    let name: base::Name =
-        PERSONAL_APP.parse().map_err(|_invalid| AdminError::internal("the app has no valid name"))?;
+    let name = app_name()?;
     let scope = BudgetScope::EachUser(tenant.clone(), Some(name.clone()));
     let app_id = ObjectId::App(tenant.clone(), name);
     let known_app = current.object(&app_id).map(|app| export_item(current, &app));
@@ -237,6 +284,10 @@ fn edited_files(
         overwritten.extend(oldest.as_ref().map(CatalogObject::id));
     }
     Ok((files, overwritten))
+}
+
+fn app_name() -> Result<Name, AdminError> {
+    PERSONAL_APP.parse().map_err(|_invalid| AdminError::internal("the app has no valid name"))
 }
 
 /// Another's tenant gets the same error as none.

@@ -14,6 +14,33 @@ pub struct BudgetsResponse {
     pub next: Option<String>,
 }
 
+/// The status of a budget's open window.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct BudgetRow {
+    pub name: Name,
+    /// Human-readable description of the calls that the budget covers.
+    pub scope: String,
+    pub unit: Unit,
+    /// When the budget resets.
+    pub window: Window,
+    pub limit: Amount,
+    /// For a budget per user: the sum of the limits of the users seen, some of whom may have their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total_limit: Option<Amount>,
+    /// Settled spending, including crash charges and overruns.
+    pub spent: Amount,
+    /// Granted to edges and not spent.
+    pub held: Amount,
+    /// Credit that may still be granted.
+    pub left: Amount,
+    /// The part of `held` at edges that have expired or lost their data. It is neither spent nor billed.
+    #[serde(default)]
+    pub reserved: Amount,
+    /// The limit less spending, shown as "remaining". A rolling budget counts only recent spending.
+    #[serde(default)]
+    pub unspent: Option<Amount>,
+}
+
 /// A budget's open window, in the budget's unit. `limit = spent + held + remaining`, unless more than the limit is
 /// spent or leased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -38,6 +65,9 @@ pub struct BudgetAccount {
     pub accounts: u64,
     /// The limit of each account in this window.
     pub limit: Amount,
+    /// For a budget per user: the sum of the limits of the users seen, some of whom may have their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total_limit: Option<Amount>,
     /// Includes receipts, crash charges, write-offs, debt and corrections.
     pub spent: Amount,
     /// Granted to edges, and neither spent nor returned.

@@ -35,7 +35,7 @@ pub struct PersonalKeysRequest {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PersonRequest {
-    /// A subject, an email address or a readable name.
+    /// A subject, an email address or a readable name. Someone without a key is removed by email address, or as `subject:ID`.
     pub person: String,
     /// The person's own limit in the budget's unit, such as `250`; or `default`.
     pub budget: Option<String>,

@@ -292,6 +292,7 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::Leave { .. }
         | Command::RaiseLevel { .. }
         | Command::ShareLimits(_)
+        | Command::Impose(_)
         | Command::RenameRegion(_)
         | Command::SetMembers(_)
         | Command::Joined(_)

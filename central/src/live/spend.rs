@@ -24,6 +24,8 @@ const MIN_SURGE_RATE: u64 = 500_000_000;
 const LOW_PERCENT: u64 = 90;
 /// Maximum number of low budgets, and of fast keys.
 const MAX_LISTED: usize = 200;
+/// Maximum number of a budget's accounts that one round reads, while it locks the state.
+const MAX_ACCOUNTS: usize = 1_000;
 const USUAL_TTL: Duration = Duration::from_secs(3_600);
 /// The time that one round gives to the usage store.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +41,7 @@ type UsualRates = BTreeMap<Spender, (Mono, Option<u64>)>;
 pub(crate) struct SpendCheck {
     /// The budgets that are nearly or wholly spent.
     pub(crate) low_budgets: Vec<BudgetBalance>,
-    /// The budgets of which lost edges hold more than a twentieth.
+    /// The budgets of which lost edges hold more than a twentieth, or that much of one user's limit.
     pub(crate) reserved_budgets: Vec<Name>,
     /// The keys that spend at least [`MIN_SURGE_RATE`], fastest first.
     pub(crate) fast_keys: Vec<KeyRate>,
@@ -53,8 +55,6 @@ pub(crate) struct BudgetBalance {
     pub(crate) name: Name,
     pub(crate) limit: u64,
     pub(crate) spent: u64,
-    /// The credit of lost edges.
-    pub(crate) reserved: u64,
     pub(crate) is_strict: bool,
     /// `None` for a budget that never resets.
     pub(crate) window: Option<std::ops::Range<WallMs>>,
@@ -82,13 +82,11 @@ impl SpendCheck {
         let catalog = consensus.read(|state| state.indexed_catalog().clone());
         let now = consensus.wall();
         let balance = |budget: &Budget| BudgetBalance::read(consensus, budget, now);
-        for budget in catalog.budgets.values().filter_map(balance) {
-            if budget.reserved > budget.limit / 20 {
+        for budget in catalog.budgets.values().filter(|budget| !is_rate(budget)) {
+            if consensus.read(|state| state.ledger().has_reserved_account(budget.id, now, MAX_ACCOUNTS)) {
                 self.reserved_budgets.push(budget.name.clone());
             }
-            if budget.percent() >= LOW_PERCENT {
-                self.low_budgets.push(budget);
-            }
+            self.low_budgets.extend(balance(budget).filter(|open| open.percent() >= LOW_PERCENT));
         }
         self.low_budgets.sort_by_key(|budget| Reverse(budget.percent()));
         self.low_budgets.truncate(MAX_LISTED);
@@ -109,10 +107,10 @@ impl BudgetBalance {
 
     /// Budgets per user and budgets that act as rate limits are exhausted routinely, so they are left out.
     fn read(consensus: &Consensus, budget: &Budget, now: WallMs) -> Option<Self> {
-        if budget.is_per_user() || matches!(budget.window, Window::Minute | Window::Rolling { .. }) {
+        if budget.is_per_user() || is_rate(budget) {
             return None;
         }
-        let LedgerRow { name, limit, spent, orphaned, window, .. } =
+        let LedgerRow { name, limit, spent, window, .. } =
             consensus.read(|state| state.ledger().current_row(budget.id))?;
         let window = budget.window_end(window).map(|end| WallMs::from_millis(window.0)..end);
         let is_open = window.as_ref().is_none_or(|window| now < window.end);
@@ -120,7 +118,6 @@ impl BudgetBalance {
             name,
             limit: limit.0,
             spent: spent.0,
-            reserved: orphaned.0,
             is_strict: budget.mode == BudgetMode::Strict,
             window,
         })
@@ -185,6 +182,10 @@ impl LiveView {
             totals.inspect_err(|error| tracing::debug!(%error, "cannot read a key's usual spend")).ok()?;
         Some(totals.groups.iter().map(|hour| hour.total.cost).collect())
     }
+}
+
+const fn is_rate(budget: &Budget) -> bool {
+    matches!(budget.window, Window::Minute | Window::Rolling { .. })
 }
 
 fn usual_rate(mut hourly_costs: Vec<u64>) -> Option<u64> {

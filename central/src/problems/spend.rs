@@ -166,7 +166,6 @@ models: [{name: 'p/*'}, {name: p/priced, price: {input: 1, output: 1}}]
             name: "monthly".parse().unwrap(),
             limit: limit * USD,
             spent: spent * USD,
-            reserved: 0,
             is_strict: true,
             window,
         }

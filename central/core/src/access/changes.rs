@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use base::Name;
 use wire::catalog::{AdminRole, BudgetScope, Catalog, CatalogObject, Change, Model, ObjectId};
 
+use super::imposed::LimitedApps;
 use super::{Grants, Permission, Principal, Reach, is_visible, tenant_admin, tenant_of};
 use crate::catalog::IndexedCatalog;
 use crate::yaml::export_object;
@@ -84,8 +85,9 @@ impl ChangeAuthority {
         if !self.grants.is_mesh_admin() {
             ids.extend(current.changes_to(next).iter().map(Change::id));
             let mut rules = tenant_admin::FieldRules::new(next, &self.indexed, secrets);
+            let mut limited = LimitedApps::new();
             for id in &ids {
-                self.authorize_object(id, current, next, &mut rules)?;
+                self.authorize_object(id, current, next, &mut rules, &mut limited)?;
             }
             super::quota::check(self, current, next, secrets)?;
         }
@@ -102,6 +104,7 @@ impl ChangeAuthority {
         current: &Catalog,
         next: &Catalog,
         rules: &mut tenant_admin::FieldRules<'_>,
+        limited: &mut LimitedApps,
     ) -> Result<(), Denial> {
         let old = current.object(id);
         let new = next.object(id);
@@ -111,6 +114,8 @@ impl ChangeAuthority {
         if let Some(new) = &new {
             self.check_ownership(next, new)?;
             rules.check(old.as_ref().filter(|old| tenant_of(current, old) == tenant_of(next, new)), new)?;
+            let visible = old.as_ref().filter(|old| is_visible(&self.reach(), current, old));
+            self.imposed.check_evasion(visible, new, &self.indexed, limited)?;
         }
         match old {
             Some(old) if is_visible(&self.reach(), current, &old) => {

@@ -3,14 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::SharedMap;
+use base::{Name, SharedMap, TenantName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use wire::catalog::{AdminRole, Catalog, CatalogObject, ObjectId, Owner};
+use wire::catalog::{AdminRole, BudgetScope, Catalog, CatalogObject, Key, ObjectId, Owner};
 
 use super::Denial;
 use super::narrowing::narrowed;
+use crate::CommandReply;
 use crate::audit::AuditActor;
+use crate::catalog::IndexedCatalog;
 use crate::collect::CollectOrdered as _;
 use crate::yaml::export_object;
 
@@ -24,6 +26,9 @@ const RESTRICTING: [&str; 7] = [
     "personal_keys.models",
     "personal_keys.lifetime_s",
 ];
+
+/// The restricted apps of each tenant, which one change searches for only once.
+pub(super) type LimitedApps = BTreeMap<TenantName, BTreeSet<Name>>;
 
 /// The names of each object's imposed restrictions. Replicated, and cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,15 +64,95 @@ impl ImposedRestrictions {
         }
     }
 
+    /// The names of the restrictions that an object has at or below the dotted `paths`. A name also selects itself.
+    #[must_use]
+    pub fn names_at(object: &CatalogObject, paths: &[&str]) -> BTreeSet<String> {
+        let is_at = |name: &str, path: &str| {
+            name == path || name == format!("`{path}`") || name.starts_with(&format!("`{path}."))
+        };
+        let is_chosen = |name: &String| match object {
+            CatalogObject::App(_) | CatalogObject::Key(_) => paths.iter().any(|path| is_at(name, path)),
+            other => matches!(other, CatalogObject::Budget(_)),
+        };
+        restrictions(object).into_keys().filter(is_chosen).collect_set()
+    }
+
+    /// The name of the restriction that an entry of `personal_keys.removed` is.
+    #[must_use]
+    pub fn removal_name(person: &str) -> String {
+        format!("the removal of {person}")
+    }
+
+    /// Whether an operator has set the restriction of this name.
+    #[must_use]
+    pub fn contains(&self, id: &ObjectId, name: &str) -> bool {
+        self.0.get(id).is_some_and(|names| names.contains(name))
+    }
+
+    /// Records those of the named restrictions that the object still has.
+    pub(crate) fn record(
+        &mut self,
+        catalog: &Catalog,
+        (id, names): &(ObjectId, BTreeSet<String>),
+    ) -> CommandReply {
+        let mut present = catalog.object(id).as_ref().map(restrictions).unwrap_or_default();
+        present.retain(|name, _value| names.contains(name) || self.contains(id, name));
+        if !present.is_empty() {
+            self.0.insert(id.clone(), present.into_keys().collect_set());
+        }
+        CommandReply::Done
+    }
+
+    /// Refuses the apps and keys with which a tenant's admin would evade the restriction of an app.
+    pub(super) fn check_evasion(
+        &self,
+        old: Option<&CatalogObject>,
+        new: &CatalogObject,
+        current: &IndexedCatalog,
+        cache: &mut LimitedApps,
+    ) -> Result<(), Denial> {
+        let mut limited = |tenant: &TenantName, only: Option<&Name>| {
+            let apps = cache.entry(tenant.clone()).or_insert_with(|| self.limited_apps(current, tenant));
+            only.map_or_else(|| apps.first(), |app| apps.get(app)).cloned()
+        };
+        let app_of = |key: &Key| ObjectId::App(key.tenant.clone(), key.app.clone());
+        let action = match (old, new) {
+            (None, CatalogObject::App(app)) => limited(&app.tenant, None)
+                .map(|other| format!("add an app while an operator restricts app {other}")),
+            (Some(CatalogObject::Key(old)), CatalogObject::Key(new)) if app_of(old) == app_of(new) => None,
+            (Some(CatalogObject::Key(old)), _)
+                if self.0.contains_key(&app_of(old)) || limited(&old.tenant, Some(&old.app)).is_some() =>
+            {
+                Some("move it out of an app that an operator restricted".to_owned())
+            }
+            (_, CatalogObject::Key(key)) => ["`personal_keys.paused`", "`personal_keys.models`"]
+                .into_iter()
+                .find(|name| self.contains(&app_of(key), name))
+                .map(|name| format!("add a key to which the app's {name} would not apply")),
+            _other => None,
+        };
+        action.map_or(Ok(()), |action| Err(Denial::needs_mesh_admin(&new.id(), &action)))
+    }
+
+    /// A tenant's apps on which an operator has set limits, addresses or a budget.
+    fn limited_apps(&self, current: &IndexedCatalog, tenant: &TenantName) -> BTreeSet<Name> {
+        let is_limit = |name: &String| name.starts_with("`limits.") || name == "`allowed_ips`";
+        let apps = current.apps.values().filter(|app| app.tenant == *tenant).map(|app| &app.name);
+        let limited = apps.filter(|app| {
+            self.0
+                .get(&ObjectId::App(tenant.clone(), Name::clone(app)))
+                .is_some_and(|names| names.iter().any(is_limit))
+        });
+        let budgeted = current.budgets_from(Some(tenant), "", "").filter_map(|budget| {
+            let BudgetScope::App(_tenant, app) = &budget.scope else { return None };
+            self.0.contains_key(&ObjectId::Budget(budget.name.clone())).then_some(app)
+        });
+        limited.chain(budgeted).cloned().collect_set()
+    }
+
     /// Refuses a tenant admin's change of `old` that loosens a restriction. A key may be deleted, with its budgets.
     pub(super) fn check(&self, old: &CatalogObject, next: &Catalog) -> Result<(), Denial> {
         let id = old.id();
-        if let CatalogObject::Key(key) = old
-            && next.keys.get(&key.name).is_some_and(|new| (&new.tenant, &new.app) != (&key.tenant, &key.app))
-            && self.0.contains_key(&ObjectId::App(key.tenant.clone(), key.app.clone()))
-        {
-            return Err(Denial::needs_mesh_admin(&id, "move it out of an app that an operator restricted"));
-        }
         let Some(imposed) = self.0.get(&id) else { return Ok(()) };
         let loosened = match (old, next.object(&id)) {
             (_, Some(new)) => {
@@ -116,7 +201,9 @@ fn restrictions(object: &CatalogObject) -> BTreeMap<String, Value> {
     {
         let members = json!([terms.issuer, terms.everyone, terms.groups, terms.claims]);
         found.insert("who gets personal keys".to_owned(), members);
-        found.extend(terms.removed.iter().map(|person| (format!("the removal of {person}"), Value::Null)));
+        found.extend(
+            terms.removed.iter().map(|person| (ImposedRestrictions::removal_name(person), Value::Null)),
+        );
     }
     found
 }

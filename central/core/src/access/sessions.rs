@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{KeyHash, SharedMap, TenantName, UserHash, WallMs};
+use base::{KeyHash, SharedMap, TenantName, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
 
@@ -111,12 +111,17 @@ impl ConsoleSessions {
         self.0.get(hash).filter(|credential| now < credential.expires)
     }
 
-    /// The hashes of a person's links and sessions that were issued only for `tenant`.
+    /// The hashes of the links and sessions that were issued only for `tenant`, to the person with this subject or email address.
     #[must_use]
-    pub fn of_person(&self, user: UserHash, tenant: &TenantName) -> Vec<KeyHash> {
+    pub fn of_person(&self, catalog: &Catalog, tenant: &TenantName, name: &str) -> Vec<KeyHash> {
         let scope = Some(BTreeSet::from([tenant.clone()]));
-        let own =
-            self.0.iter().filter(|(_hash, one)| one.scope == scope && one.principal.end_user() == Some(user));
+        let is_named = |user: &Principal| {
+            let Principal::User { issuer, subject, .. } = user else { return false };
+            let email = user.profile().and_then(|profile| profile.email.as_deref());
+            catalog.personal_keys(tenant).is_some_and(|terms| terms.issuer == *issuer)
+                && (subject == name || email.is_some_and(|email| email.eq_ignore_ascii_case(name)))
+        };
+        let own = self.0.iter().filter(|(_hash, one)| one.scope == scope && is_named(&one.principal));
         own.map(|(hash, _credential)| *hash).collect()
     }
 

@@ -144,6 +144,27 @@ pub fn renew(catalog: &Catalog, user: &Principal, now: WallMs) -> Vec<Change> {
     keys.into_iter().filter(|key| !has_ended(key, now)).filter_map(renewed).collect()
 }
 
+/// Makes the keys of each tenant whose lifetime `next` shortens lapse within that lifetime from `now`.
+pub(crate) fn shorten_lifetimes(next: &mut Catalog, current: &IndexedCatalog, now: WallMs) {
+    let apps = next.apps.clone();
+    for app in current.apps.diff(&apps).filter_map(|app| app.new) {
+        let Some(terms) = &app.personal_keys.0 else { continue };
+        if current.personal_keys(&app.tenant).is_some_and(|old| old.lifetime_s <= terms.lifetime_s) {
+            continue;
+        }
+        let lapses = now.plus(Duration::from_secs(terms.lifetime_s.into()));
+        for known in current.keys_from(Some(&app.tenant), NAME_PREFIX, "") {
+            if let Some(key) = next.keys.get_mut(&known.name)
+                && let Some(person) = key.person().filter(|person| person.lapses > lapses).cloned()
+            {
+                key.edit_lifecycle(|lifecycle| {
+                    lifecycle.person.0 = Some(Arc::new(Person { lapses, ..person }))
+                });
+            }
+        }
+    }
+}
+
 /// The changes that give a user the key `name`, and delete the user's ended keys. They also renew the others, so that
 /// concurrent mints conflict, and are counted one after the other.
 ///

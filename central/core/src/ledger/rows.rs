@@ -141,6 +141,17 @@ impl Ledger {
 }
 
 impl Ledger {
+    /// Whether more than a twentieth of an account of `budget` is reserved at `now`. It reads at most `max_accounts`, which
+    /// are a random sample, because users are ordered by their hashes.
+    #[must_use]
+    pub fn has_reserved_account(&self, budget: BudgetId, now: WallMs, max_accounts: usize) -> bool {
+        self.accounts_after(Some(budget), None).take(max_accounts).any(|((_budget, slot), all, account)| {
+            let balance = row(all, slot, true, account, &self.edges, self.clock);
+            balance.orphaned.0 > balance.limit.0 / 20
+                && all.budget.window_end(slot.1).is_none_or(|end| now < end)
+        })
+    }
+
     /// The balance of one account's open window; `None` if no credit was requested in it yet.
     #[must_use]
     pub fn current_row(&self, account: BudgetId) -> Option<LedgerRow> {

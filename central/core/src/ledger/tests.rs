@@ -247,6 +247,25 @@ fn a_user_with_a_limit_of_their_own_is_granted_exactly_that() {
 }
 
 #[test]
+fn the_reserved_credit_of_one_user_among_many_is_found_until_the_window_ends() {
+    let mut ledger = ledger_with(100, Window::Hour);
+    ledger.set_budget(&Budget {
+        scope: BudgetScope::EachUser("acme".parse().unwrap(), None),
+        ..budget(100, Window::Hour)
+    });
+    for user in 1..=50 {
+        let amount = if user == 50 { 80 } else { 1 };
+        of_user(&mut ledger, user, CreditReportRow { shortfall: Amount(amount), ..row(0, 0, amount) })
+            .unwrap();
+    }
+    assert!(!ledger.has_reserved_account(BUDGET, at(NOON), 100));
+    ledger.register(&name("a"), 7, None, Some(FIRST));
+    assert!(ledger.has_reserved_account(BUDGET, at(NOON), 100));
+    assert!(!ledger.has_reserved_account(BUDGET, at(NOON), 10));
+    assert!(!ledger.has_reserved_account(BUDGET, at(NOON + 3_600_000), 100));
+}
+
+#[test]
 fn a_user_of_a_window_that_ended_is_forgotten_once_all_is_settled() {
     let mut ledger = ledger_with(10, Window::Hour);
     ledger.set_budget(&Budget {

@@ -57,6 +57,7 @@ impl ReplicatedState {
         }
         let position = SecretIssue { stamp: now.stamp, at: now.at, ..SecretIssue::default() };
         crate::keys::stamp_new_secrets(&mut next, &self.catalog, &position, self.level());
+        crate::keys::personal::shorten_lifetimes(&mut next, &self.catalog, now.at);
         next.keep_placed(&self.catalog);
         self.used_names.assign(&mut next, &self.catalog);
         self.deleted_apps.assign(&mut next, &self.catalog);
@@ -149,6 +150,7 @@ impl ReplicatedState {
         if self.level() > FIRST_LEVEL {
             access::keep_withdrawn(&mut old, &self.catalog, &self.history);
         }
+        crate::keys::personal::shorten_lifetimes(&mut old, &self.catalog, now.at);
         old.keep_placed(&self.catalog);
         let undone = self.rollouts_undone_by_rollback(to);
         rollouts::catalog::carry_over(&mut old, &self.catalog, |rollout| {

@@ -187,6 +187,13 @@ async fn a_sign_in_renews_keys_only_while_the_person_belongs() {
     team.lead(TERMS, json!({"claims": {"sub": ["lead"]}}), 200).await;
     session(&team.world, "lead").await.unwrap();
     assert!(lapses().await > first + 6_000_000_000);
+
+    // A shorter lifetime needs no sign-in, and undoing it extends no key.
+    let epoch = team.lead(TERMS, json!({"lifetime_s": 60}), 200).await["epoch"].clone();
+    let shortened = lapses().await;
+    assert!((first - 2_591_940_000..first - 2_591_000_000).contains(&shortened));
+    team.operator("/v1/rollback", json!({"change": epoch, "restore_access": true})).await;
+    assert_eq!(lapses().await, shortened);
     team.world.stop().await;
 }
 
@@ -235,6 +242,71 @@ async fn a_tenants_admin_tightens_but_never_loosens_what_an_operator_set() {
     team.lead(TERMS, json!({"groups": ["a"], "lifetime_s": 60, "budget": {"limit": 4}}), 200).await;
     team.operator("/v1/keys", json!({"name": "inside", "tenant": "acme", "app": "personal-keys"})).await;
     team.lead("POST /v1/set", set("key", "inside", "app=chat"), 403).await;
+    team.lead("POST /v1/keys", json!({"name": "other", "tenant": "acme", "app": "personal-keys"}), 403).await;
+    team.world.stop().await;
+}
+
+#[tokio::test]
+async fn a_person_without_a_key_is_removed_and_readmitted() {
+    let team = Team::enabled().await;
+    for (user, removed, readmitted) in
+        [("outside", "Ann@example.com", "ANN@example.com"), ("Bob", "subject:Bob", "Bob")]
+    {
+        let token = session(&team.world, user).await.unwrap();
+        team.lead(PERSON, json!({"person": readmitted, "removed": false}), 404).await;
+        let done = team.lead(PERSON, json!({"person": removed, "removed": true}), 200).await;
+        assert!(done.to_string().contains("none was revoked"), "{done}");
+        team.call(&token, MINT, json!({}), 401).await;
+        assert_eq!(session(&team.world, user).await, None);
+        team.lead(PERSON, json!({"person": readmitted, "removed": false}), 200).await;
+        team.mint(&session(&team.world, user).await.unwrap()).await;
+    }
+    team.lead(PERSON, json!({"person": "subject:", "removed": true}), 422).await;
+    team.world.stop().await;
+}
+
+#[tokio::test]
+async fn an_operator_imposes_a_restriction_by_repeating_it() {
+    let team = Team::enabled().await;
+    team.lead("POST /v1/keys", json!({"name": "own", "tenant": "acme", "app": "chat"}), 200).await;
+    let removal = |removed: bool| json!({"person": "subject:bob", "removed": removed});
+    for (line, tight, loose) in [
+        ("POST /v1/set", set("key", "own", "paused=true"), set("key", "own", "paused=false")),
+        ("POST /v1/set", set("key", "own", "limits={streams: 1}"), set("key", "own", "limits.streams=2")),
+        (
+            "POST /v1/set",
+            set("budget", "acme.personal", "limit=4"),
+            set("budget", "acme.personal", "limit=5"),
+        ),
+        (TERMS, json!({"paused": true}), json!({"paused": false})),
+        (PERSON, removal(true), removal(false)),
+    ] {
+        for body in [&tight, &tight, &loose, &tight] {
+            team.lead(line, body.clone(), 200).await;
+        }
+        team.operator(line, tight).await;
+        team.lead(line, loose, 403).await;
+    }
+    team.world.stop().await;
+}
+
+#[tokio::test]
+async fn a_tenants_admin_adds_no_app_while_an_operator_restricts_one() {
+    let team = Team::start().await;
+    let app = |name: &str| crate::files(&format!("apps: [{{tenant: acme, name: {name}}}]"));
+    team.lead("POST /v1/apply", app("first"), 200).await;
+    let done = team.operator("/v1/set", set("app", "first", "limits.streams=1")).await;
+    assert!(done.to_string().contains("binds only app acme/first"), "{done}");
+    team.lead("POST /v1/apply", app("second"), 403).await;
+    team.lead("POST /v1/keys", json!({"name": "own", "tenant": "acme", "app": "first"}), 200).await;
+    team.operator("/v1/set", set("app", "first", "limits=null")).await;
+    team.lead("POST /v1/apply", app("second"), 200).await;
+
+    let budget =
+        "budgets: [{name: cap, tenant: acme, app: first, unit: usd, window: day, limit: 1, owner: api}]";
+    apply(&team.world, budget).await;
+    team.lead("POST /v1/apply", app("third"), 403).await;
+    team.lead("POST /v1/set", set("key", "own", "app=second"), 403).await;
     team.world.stop().await;
 }
 

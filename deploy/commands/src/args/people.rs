@@ -76,7 +76,7 @@ pub(crate) struct TeamArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct PersonArgs {
-    /// Email address, name or subject
+    /// Email address, name or subject; for someone without a key, an email address or subject:ID
     pub(crate) person: String,
     #[command(flatten)]
     pub(crate) team: TeamArgs,

@@ -80,7 +80,13 @@ fn cells(row: &BudgetAccount) -> Vec<String> {
         row.budget.to_string(),
         row.scope.clone(),
         span,
-        if row.accounts > 1 { format!("{} × {}", row.accounts, of(row.limit)) } else { of(row.limit) },
+        match row.total_limit {
+            Some(total) if total.0 != row.limit.0.saturating_mul(row.accounts) => {
+                format!("{} in all", of(total))
+            }
+            _equal if row.accounts > 1 => format!("{} × {}", row.accounts, of(row.limit)),
+            _single => of(row.limit),
+        },
         of(row.spent),
         of(row.held.saturating_sub(row.reserved)),
         of(row.unspent.unwrap_or(row.remaining)),

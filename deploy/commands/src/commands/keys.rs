@@ -109,6 +109,7 @@ fn set_paused(NamedKeyArgs { name, report }: &NamedKeyArgs, is_paused: bool) -> 
             (false, true) => format!("key {name} is no longer paused"),
             (false, false) => format!("key {name} was not paused"),
         });
+        done.text.lines().filter(|line| line.starts_with('!')).for_each(out::stderr_line);
         Ok(())
     })
 }

@@ -309,7 +309,7 @@ fn budgets_table(budgets: &[BudgetRow]) -> Table {
             budget.name.to_string(),
             budget.scope.clone(),
             window_name(budget.window),
-            of(budget.limit),
+            budget.total_limit.map_or_else(|| of(budget.limit), |total| format!("{} in all", of(total))),
             of(budget.spent),
             of(budget.held.saturating_sub(budget.reserved)),
             of(budget.unspent.unwrap_or(budget.left)),

@@ -65,7 +65,7 @@ export function windowName(window) {
 export const isPerUser = (account) => account.scope.startsWith("each user");
 
 /** The limits of all of a budget's accounts together. @param {Api.BudgetAccount} account */
-export const capacity = (account) => BigInt(account.limit) * (isPerUser(account) ? BigInt(account.accounts) : 1n);
+export const capacity = (account) => BigInt(isPerUser(account) ? (account.total_limit ?? 0) : account.limit);
 
 /** The spending that counts against the limit. The `spent` of a rolling budget includes what it has refilled. @param {Api.BudgetAccount} account */
 export const counted = (account) => (typeof account.window === "object" && account.unspent != null ? capacity(account) - BigInt(account.unspent) : BigInt(account.spent));

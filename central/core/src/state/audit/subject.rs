@@ -49,6 +49,11 @@ impl ReplicatedState {
                 catalog_subject(change)
             }
             Command::ChangeKeys(_) => subject("keys.change", false),
+            Command::Impose(Only(named)) => AuditSubject {
+                tenant: self.catalog.object(&named.0).and_then(|one| tenant_of(&self.catalog, &one).cloned()),
+                note: named.1.iter().map(String::as_str).collect::<Vec<_>>().join(", "),
+                ..AuditSubject::new("config.impose", &named.0, true)
+            },
             Command::KeySetFetched(fetch) => AuditSubject {
                 note: format!("signing keys {}", fetch.key_ids()),
                 ..AuditSubject::new("issuer.keys", &fetch.issuer, fetch.changes_keys(&self.catalog))

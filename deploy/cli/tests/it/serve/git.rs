@@ -32,6 +32,18 @@ fn a_gateway_starts_from_its_export_and_reports_drift_until_that_change_is_undon
 }
 
 #[test]
+fn a_tenant_without_a_key_gets_a_budget_although_a_file_has_one_of_its_name() {
+    let site = Site::new();
+    site.write(
+        "config.yaml",
+        "tenants: [{name: a}]\nbudgets: [{name: b, tenant: a, unit: usd, window: day, limit: 1}]",
+    );
+    let _gateway = site.serve("");
+    let done = site.json("tenants create b --budget 5 --no-key --json --mesh data");
+    assert!(done["text"].as_str().unwrap().contains("+ budget b-2"), "{done}");
+}
+
+#[test]
 fn a_conversation_with_a_residency_continues_in_the_renamed_region() {
     let site = Site::new();
     let config = json!({

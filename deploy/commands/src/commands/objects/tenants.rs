@@ -1,25 +1,37 @@
 //! `portolan tenants create`: a tenant with its first key and its budget.
 
+use base::Name;
 use central::api::{CreateKeyRequest, IssuedKey, KeyBudget, NewTenant};
+use central_core::keys::free_name;
 use serde_json::{Value, json};
 use wire::catalog::ObjectKind;
 
 use super::write::ObjectChange;
-use super::{await_edges, usage_error};
+use super::{all, await_edges, cell, usage_error};
 use crate::args::objects::WriteArgs;
 use crate::client::AdminClient;
 use crate::commands::keys;
-use crate::failure::CliResult;
+use crate::failure::{CliError, CliResult};
 use crate::out;
 
-/// The display name and the budget of the new tenant `name`.
-pub(super) fn defaults(name: &str, options: &WriteArgs) -> (Value, Vec<ObjectChange>) {
-    let budget = budget(options).map(|KeyBudget { limit, unit, window, time_zone }| {
-        let fields =
-            json!({"tenant": name, "limit": limit, "unit": unit, "window": window, "time_zone": time_zone});
-        ObjectChange::create(ObjectKind::Budget, name, &fields)
-    });
-    (json!({"display_name": (name != options.name).then_some(&options.name)}), budget.into_iter().collect())
+/// The display name and the budget of the new tenant `name`. The budget has the tenant's name, if that is free.
+pub(super) async fn defaults(
+    admin: &AdminClient,
+    name: &str,
+    options: &WriteArgs,
+) -> Result<(Value, Vec<ObjectChange>), CliError> {
+    let own = json!({"display_name": (name != options.name).then_some(&options.name)});
+    let Some(KeyBudget { limit, unit, window, time_zone }) = budget(options) else {
+        return Ok((own, Vec::new()));
+    };
+    let known = all(admin, ObjectKind::Budget, name).await?;
+    let free = free_name(name, |wanted| known.iter().any(|budget| cell(budget, "name") == wanted.as_str()));
+    let fields =
+        json!({"tenant": name, "limit": limit, "unit": unit, "window": window, "time_zone": time_zone});
+    Ok((
+        own,
+        vec![ObjectChange::create(ObjectKind::Budget, free.as_ref().map_or(name, Name::as_str), &fields)],
+    ))
 }
 
 fn budget(options: &WriteArgs) -> Option<KeyBudget> {

@@ -118,7 +118,7 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
         }
         return Ok(());
     }
-    let (mut own, mut others) = defaults(noun, &name, options);
+    let (mut own, mut others) = defaults(admin, noun, &name, options).await?;
     own.assignments.extend(fields.into_iter().map(|(path, value)| Assignment::new(&path, value)));
     for field in &options.fields {
         own.assignments.push(field.parse::<Assignment>().map_err(usage_error)?);
@@ -186,15 +186,20 @@ async fn checked_name(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -> 
 }
 
 /// The object before the options are applied, and the objects that are created with it.
-fn defaults(noun: &Noun, name: &str, options: &WriteArgs) -> (ObjectChange, Vec<ObjectChange>) {
+async fn defaults(
+    admin: &AdminClient,
+    noun: &Noun,
+    name: &str,
+    options: &WriteArgs,
+) -> Result<(ObjectChange, Vec<ObjectChange>), CliError> {
     let (fields, others) = match noun.kind {
-        kind if !options.is_new => return (ObjectChange::edit(kind, name, &Value::Null), Vec::new()),
+        kind if !options.is_new => return Ok((ObjectChange::edit(kind, name, &Value::Null), Vec::new())),
         ObjectKind::Provider => providers::defaults(options),
-        ObjectKind::Tenant => tenants::defaults(name, options),
+        ObjectKind::Tenant => tenants::defaults(admin, name, options).await?,
         ObjectKind::Budget => (json!({"unit": "usd", "window": "month"}), Vec::new()),
         _other => (json!({"dialect": noun.is_mcp().then_some("mcp")}), Vec::new()),
     };
-    (ObjectChange::create(noun.kind, name, &fields), others)
+    Ok((ObjectChange::create(noun.kind, name, &fields), others))
 }
 
 /// The changes that make tenants, keys and routes use a guardrail, a prompt or an MCP server.

@@ -107,7 +107,8 @@ const fn is_unusable(model: &ModelRow) -> bool {
 }
 
 fn is_nearly_spent(budget: &BudgetRow) -> bool {
-    u128::from(budget.spent.0) * 100 >= u128::from(budget.limit.0) * NEARLY_SPENT_PERCENT
+    u128::from(budget.spent.0) * 100
+        >= u128::from(budget.total_limit.unwrap_or(budget.limit).0) * NEARLY_SPENT_PERCENT
 }
 
 #[cfg(test)]
