@@ -34,6 +34,7 @@ use crate::ingress::ResponseBody;
 use crate::pipeline::arrival::submitter;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::wait_group::WaitGroup;
+use crate::pipeline::store::storage::Storage;
 use crate::rejection::Rejection;
 pub(crate) use batch::BatchRequest;
 pub(crate) use files::upload;
@@ -64,12 +65,12 @@ pub(crate) struct StoredObjects {
 impl StoredObjects {
     /// Does not access the disk.
     pub(crate) fn new(edge: &Arc<Edge>, config: &Config) -> Self {
-        let store = |bucket| ObjectStore::new(&edge.host, edge.uploads.scratch.dir.clone(), bucket);
+        let store = |storage| ObjectStore::new(&edge.host, storage);
         Self {
             edge: Arc::clone(edge),
             config: config.files.clone(),
-            local: store(None),
-            shared: edge.responses.bucket.clone().map(|bucket| store(Some(bucket))),
+            local: store(Storage::Disk(edge.host.clone(), edge.uploads.scratch.dir.clone())),
+            shared: edge.responses.bucket.clone().map(Storage::Bucket).map(store),
             streams: ResumableStreams::new(),
             running: Lock::default(),
             transfers: WaitGroup::new(),

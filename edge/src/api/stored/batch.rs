@@ -219,7 +219,8 @@ pub(super) async fn submit(
     let _changing = store.lock_changes().await;
     store.find(&owner, files::PREFIX, &order.input_file_id)?;
     store.check_unmoved(&order.input_file_id)?;
-    let siblings = if store.bucket().is_some() { objects.edge.responses.peers.siblings("").len() } else { 0 };
+    let siblings =
+        if store.storage.bucket().is_some() { objects.edge.responses.peers.siblings("").len() } else { 0 };
     let running = store.running();
     if running.len() >= MAX_RUNNING.0 * (1 + siblings)
         || running.iter().filter(|entry| entry.owner.tenant == owner.tenant).count() >= MAX_RUNNING.1

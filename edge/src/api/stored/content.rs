@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::batch::ResultFile;
 use super::files::RESULT_PURPOSE;
 use super::store::{ObjectStore, StoredEntry, StoredObject};
-use crate::pipeline::store::storage::file::{FileAccess, StorageFile};
+use crate::pipeline::store::storage::{FileAccess, StorageFile};
 use crate::pipeline::upload::temp_file::{CHUNK_BYTES, StoredBytes};
 use crate::rejection::BUCKET_UNAVAILABLE;
 

@@ -147,7 +147,7 @@ async fn take(objects: &Arc<StoredObjects>, bucket: &Bucket, lease: &ListedObjec
 }
 
 async fn write(store: &ObjectStore, key: &str, body: Bytes, only_if: Precondition<'_>) -> io::Result<()> {
-    let Some(bucket) = store.bucket() else { return Ok(()) };
+    let Some(bucket) = store.storage.bucket() else { return Ok(()) };
     bucket.put(key, &body, only_if).await.map(drop)
 }
 

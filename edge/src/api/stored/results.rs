@@ -13,7 +13,7 @@ use runtime::Host;
 use super::batch::ResultFile;
 use super::content::{Content, RESULT_PART_BYTES, until_available};
 use super::store::ObjectStore;
-use crate::pipeline::store::storage::file::{FileAccess, StorageFile};
+use crate::pipeline::store::storage::{FileAccess, StorageFile};
 
 /// An open result file, and whether it has unsynced lines.
 pub(super) struct ResultWriter {

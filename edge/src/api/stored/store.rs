@@ -8,7 +8,6 @@ mod mirror;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ use super::files::{self, StoredFile};
 use super::{StoredObjects, runner};
 use crate::config::FilesConfig;
 use crate::pipeline::store::bucket::tenants::{self, OBJECTS};
-use crate::pipeline::store::bucket::{Bucket, unavailable};
+use crate::pipeline::store::bucket::unavailable;
 use crate::pipeline::store::storage::{Precondition, Storage};
 use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
 
@@ -44,7 +43,6 @@ pub(super) type BatchChange<'a> = &'a (dyn Fn(&mut BatchJob) + Sync);
 #[derive(Debug)]
 pub(super) struct ObjectStore {
     pub(super) host: Host,
-    dir: PathBuf,
     pub(super) storage: Storage,
     /// The objects that are being moved, or just were, each with the time until which clients are told so.
     pub(super) moving: Lock<BTreeMap<String, Mono>>,
@@ -113,11 +111,10 @@ impl StoredEntry {
 }
 
 impl ObjectStore {
-    pub(super) fn new(host: &Host, dir: PathBuf, bucket: Option<Arc<Bucket>>) -> Self {
+    pub(super) fn new(host: &Host, storage: Storage) -> Self {
         Self {
             host: host.clone(),
-            storage: bucket.map_or_else(|| Storage::Disk(host.clone(), dir.clone()), Storage::Bucket),
-            dir,
+            storage,
             moving: Lock::default(),
             discarded: Lock::default(),
             entries: Lock::default(),
@@ -131,17 +128,13 @@ impl ObjectStore {
     pub(super) async fn open(retain: &Arc<StoredObjects>) -> io::Result<&Self> {
         let store = &retain.local;
         let opening = || async {
-            store
-                .load()
-                .await
-                .map(|()| store.running().into_iter().for_each(|entry| runner::start(retain, &entry)))
+            store.host.disk().restrict(&retain.edge.uploads.scratch.dir).await;
+            store.load().await?;
+            store.running().iter().for_each(|entry| runner::start(retain, entry));
+            io::Result::Ok(())
         };
         store.opened.get_or_try_init(opening).await?;
         Ok(store)
-    }
-
-    pub(super) const fn bucket(&self) -> Option<&Arc<Bucket>> {
-        self.storage.bucket()
     }
 
     pub(super) fn now(&self) -> u64 {
@@ -219,27 +212,21 @@ impl ObjectStore {
         !self.filter(|entry| entry.running().is_some_and(|batch| entry.id == id || uses(batch))).is_empty()
     }
 
-    pub(super) fn total_bytes(&self) -> u64 {
-        self.entries.lock().values().map(|(entry, _durable)| entry.bytes()).sum()
+    /// The bytes of one tenant, or of all.
+    pub(super) fn used_bytes(&self, tenant: Option<&TenantId>) -> u64 {
+        let counts = |entry: &&StoredEntry| tenant.is_none_or(|tenant| entry.owner.tenant == *tenant);
+        self.entries.lock().values().map(|(entry, _)| entry).filter(counts).map(StoredEntry::bytes).sum()
     }
 
     /// Checks the tenant's and the store's byte quotas.
     pub(super) fn check_quota(&self, tenant: &TenantId, config: &FilesConfig) -> Result<(), Rejection> {
-        let entries = self.entries.lock();
-        let sum = |all: bool| {
-            entries
-                .values()
-                .filter(|(entry, _)| all || entry.owner.tenant == *tenant)
-                .map(|(entry, _)| entry.bytes())
-                .sum::<u64>()
-        };
-        if sum(false) > config.tenant_bytes as u64 {
+        if self.used_bytes(Some(tenant)) > config.tenant_bytes as u64 {
             return Err(Rejection::new(
                 Code::BodyTooLarge,
                 format!("Your tenant's files would exceed {} bytes. Delete some.", config.tenant_bytes),
             ));
         }
-        if sum(true) > config.stored_bytes as u64 {
+        if self.used_bytes(None) > config.stored_bytes as u64 {
             Err(Rejection::new(
                 Code::StorageFull,
                 "The gateway's file storage is full. Contact your operator.",
@@ -267,7 +254,9 @@ impl ObjectStore {
         let added = adding.await;
         if added.is_err() {
             self.entries.lock().remove(id);
-            if self.remove(tenant, id).await.is_err() && self.bucket().is_some() && entry.running().is_some()
+            if self.remove(tenant, id).await.is_err()
+                && self.storage.bucket().is_some()
+                && entry.running().is_some()
             {
                 self.discard_later(tenant, id);
             }
@@ -279,7 +268,7 @@ impl ObjectStore {
     pub(super) async fn put(&self, entry: StoredEntry) -> io::Result<bool> {
         let tenant = &entry.owner.tenant;
         let key = self.key(tenant, &entry.id);
-        let body = encoding::encode(&entry, self.bucket().is_some())?;
+        let body = encoding::encode(&entry, self.storage.bucket().is_some())?;
         let only_if = entry.etag.as_deref().map_or(Precondition::Absent, Precondition::Version);
         let etag = Box::pin(self.storage.put(tenant, &key, &body, only_if)).await?;
         if etag.is_none() {
@@ -330,7 +319,7 @@ impl ObjectStore {
         runner: Option<u64>,
         change: BatchChange<'_>,
     ) -> io::Result<StoredEntry> {
-        let _changing = if self.bucket().is_none() { Some(self.lock_changes().await) } else { None };
+        let _changing = if self.storage.bucket().is_none() { Some(self.lock_changes().await) } else { None };
         for tries in 0..CONFLICT_RETRIES.0 {
             let mut entry = self
                 .get(id)
@@ -409,7 +398,6 @@ impl ObjectStore {
 
     /// Loads the entries and removes partial files left by a crash. Unrelated files are left alone.
     async fn load(&self) -> io::Result<()> {
-        self.host.disk().restrict(&self.dir).await;
         let mut names = self.storage.list("").await?;
         names.retain(|name| {
             [files::PREFIX, batch::PREFIX, "upload-"].iter().any(|prefix| {

@@ -154,29 +154,15 @@ impl Bucket {
     }
 
     pub(crate) async fn get_all(&self, keys: &[String]) -> io::Result<Vec<Option<Object>>> {
-        let mut all = Vec::new();
-        for window in keys.chunks(WINDOW) {
-            let requests: Vec<_> = window.iter().map(|key| self.get(key)).collect();
-            all.extend(try_join_all(requests).await?);
-        }
-        Ok(all)
+        in_windows(keys, |key| self.get(key)).await
     }
 
     pub(crate) async fn put_all(&self, objects: &[(String, Bytes)]) -> io::Result<()> {
-        for window in objects.chunks(WINDOW) {
-            let requests: Vec<_> =
-                window.iter().map(|(key, body)| self.put(key, body, Precondition::None)).collect();
-            try_join_all(requests).await?;
-        }
-        Ok(())
+        in_windows(objects, |(key, body)| self.put(key, body, Precondition::None)).await.map(drop)
     }
 
     pub(crate) async fn delete_all(&self, keys: &[String]) -> io::Result<()> {
-        for window in keys.chunks(WINDOW) {
-            let requests: Vec<_> = window.iter().map(|key| self.delete(key)).collect();
-            try_join_all(requests).await?;
-        }
-        Ok(())
+        in_windows(keys, |key| self.delete(key)).await.map(drop)
     }
 
     pub(crate) async fn delete_prefix(&self, prefix: &str) -> io::Result<()> {
@@ -351,6 +337,19 @@ impl Bucket {
         };
         head.body(Bytes::new()).ok()
     }
+}
+
+/// Runs a request for each item, [`WINDOW`] at a time, until one fails.
+pub(crate) async fn in_windows<'a, I: Sync, T, F: Future<Output = io::Result<T>>>(
+    items: &'a [I],
+    request: impl Fn(&'a I) -> F,
+) -> io::Result<Vec<T>> {
+    let mut all = Vec::new();
+    for window in items.chunks(WINDOW) {
+        let requests: Vec<_> = window.iter().map(&request).collect();
+        all.extend(try_join_all(requests).await?);
+    }
+    Ok(all)
 }
 
 pub(crate) fn unavailable(why: impl std::fmt::Display) -> io::Error {

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::WallMs;
-use futures_util::future::try_join_all;
 use wire::responses::{StoreQuery, StoreRecord};
 use wire::stored::ObjectOwner;
 
 use super::bucket::records::{BucketRecords, SavedRecord};
-use super::bucket::{Bucket, WINDOW};
+use super::bucket::{Bucket, in_windows};
 use super::{ResponseStore, SWEEP_INTERVAL, TICK, table};
 
 /// The predecessors that a record in the bucket names.
@@ -52,11 +51,7 @@ impl ResponseStore {
         let now = self.node.host.wall();
         let mut due = self.local_records(usize::MAX).await;
         due.retain(|(record, _used)| now.since(record.created) >= min_age);
-        for window in due.chunks(WINDOW) {
-            let uploads: Vec<_> = window.iter().map(|one| self.upload(shared, one.clone())).collect();
-            try_join_all(uploads).await?;
-        }
-        Ok(())
+        in_windows(&due, |one| self.upload(shared, one.clone())).await.map(drop)
     }
 
     /// Local records of existing tenants, until they have `max_bytes`.

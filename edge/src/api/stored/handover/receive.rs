@@ -12,7 +12,7 @@ use super::channel::Channel;
 use crate::api::stored::content::Content;
 use crate::api::stored::store::{ObjectStore, StoredEntry};
 use crate::api::stored::{StoredObjects, locate, runner};
-use crate::pipeline::store::storage::file::FileAccess;
+use crate::pipeline::store::storage::FileAccess;
 
 /// Serves a handover from another edge of this region, unless this one is stopping too.
 pub(crate) fn accept(
@@ -71,7 +71,8 @@ fn check(objects: &StoredObjects, entries: &[StoredEntry]) -> io::Result<()> {
         let mut ids = Content::all_of(entry).into_iter().map(|content| content.id).chain([entry.id.clone()]);
         ids.all(|id| locate::parse_id(&id).is_some()) && runner::can_adopt(&objects.edge, entry)
     };
-    let bytes = entries.iter().map(StoredEntry::bytes).fold(objects.local.total_bytes(), u64::saturating_add);
+    let bytes =
+        entries.iter().map(StoredEntry::bytes).fold(objects.local.used_bytes(None), u64::saturating_add);
     if !entries.iter().all(is_valid) {
         Err(ErrorKind::InvalidData.into())
     } else if bytes > objects.config.stored_bytes as u64 {

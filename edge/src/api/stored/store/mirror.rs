@@ -5,11 +5,10 @@ use std::io;
 use std::time::Duration;
 
 use base::TenantId;
-use futures_util::future::try_join_all;
 
 use super::ObjectStore;
 use crate::api::stored::locate;
-use crate::pipeline::store::bucket::WINDOW;
+use crate::pipeline::store::bucket::in_windows;
 use crate::pipeline::store::bucket::tenants::{DATA, OBJECTS, key, split_key};
 
 /// Parts without an entry are removed at this age. Younger ones may belong to an upload in progress.
@@ -21,7 +20,7 @@ const MAX_DISCARDED: usize = 1_024;
 impl ObjectStore {
     /// Reads one entry from the bucket, if there is one.
     pub(crate) async fn refresh(&self, tenant: &TenantId, id: &str) -> io::Result<()> {
-        if self.bucket().is_some() && locate::parse_id(id).is_some() {
+        if self.storage.bucket().is_some() && locate::parse_id(id).is_some() {
             self.reload(tenant, id).await?;
         }
         Ok(())
@@ -29,7 +28,7 @@ impl ObjectStore {
 
     /// Reads the entries that have changed in the bucket: those of one tenant, or of all.
     pub(crate) async fn refresh_all(&self, tenant: Option<&TenantId>) -> io::Result<()> {
-        let Some(bucket) = self.bucket() else { return Ok(()) };
+        let Some(bucket) = self.storage.bucket() else { return Ok(()) };
         let cached = self.filter(|entry| tenant.is_none_or(|tenant| entry.owner.tenant == *tenant));
         let mut cached: BTreeMap<_, _> = cached
             .into_iter()
@@ -39,17 +38,13 @@ impl ObjectStore {
         let mut listed = bucket.list(&prefix).await?;
         listed.retain(|one| cached.remove(&one.key).flatten().as_ref() != Some(&one.etag));
         let changed: Vec<_> = listed.into_iter().map(|one| one.key).chain(cached.into_keys()).collect();
-        for window in changed.chunks(WINDOW) {
-            let named: Vec<_> = window.iter().filter_map(|key| split_key(key)).collect();
-            let reads: Vec<_> = named.iter().map(|(tenant, id)| self.reload(tenant, id)).collect();
-            try_join_all(reads).await?;
-        }
-        Ok(())
+        let named: Vec<_> = changed.iter().filter_map(|key| split_key(key)).collect();
+        in_windows(&named, |(tenant, id)| self.reload(tenant, id)).await.map(drop)
     }
 
     /// Removes the parts that an interrupted upload or deletion has left. The entries must be fresh.
     pub(crate) async fn remove_orphans(&self) -> io::Result<()> {
-        let Some(bucket) = self.bucket() else { return Ok(()) };
+        let Some(bucket) = self.storage.bucket() else { return Ok(()) };
         let mut old = BTreeMap::<_, Vec<_>>::new();
         for part in bucket.list(DATA).await? {
             if let Some((tenant, rest)) = split_key(&part.key)
