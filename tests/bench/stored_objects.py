@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """Files, batches and conversations while edges stop and die, first without a bucket and then with SeaweedFS.
 
-Usage: stored_objects.py PORTOLAN
+Usage: stored_objects.py PORTOLAN [RELEASED]
+
+With the executable of an earlier release, it instead runs edges of both versions beside each other.
 """
 
 import json
@@ -19,7 +21,6 @@ from harness.web import Json
 
 KEY, CHAT, LINES = catalog.secret(0), "/v1/chat/completions", 64
 MAX_IN_FLIGHT = 24  # The largest window that a batch of this size reaches.
-"""The lines of one batch that an edge runs at once."""
 
 
 def fetch(edge: Node, path: str, body: Json | bytes | None = None, **headers: str) -> bytes:
@@ -105,7 +106,8 @@ def outage(fleet: Fleet, store: SeaweedFS, work: Work, verdicts: Verdicts) -> No
 
 def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts) -> None:
     def content() -> list[str]:
-        return [key for key in store.keys("eu") + store.keys("us") if "tenant-0@" in key and "/tenants/" not in key]
+        keys = [key for region in {edge.region for edge in fleet.edges()} for key in store.keys(region)]
+        return [key for key in keys if "tenant-0@" in key and "/tenants/" not in key]
 
     before, file = len(content()), fleet.home / "other.yaml"
     file.write_text("tenants: [{name: other}]")
@@ -114,30 +116,65 @@ def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts) -> None:
     verdicts.check("a deleted tenant's objects leave the buckets", before > 0, f"{before} objects")
 
 
+def replace_edges(fleet: Fleet, store: SeaweedFS, server: ModelServer, verdicts: Verdicts) -> None:
+    first, second, bucket = fleet.add_edge("eu"), fleet.add_edge("eu"), store.edge_table("eu")
+    handed_over = Work("handover", first, server)
+    fleet.end_edge(first, signal.SIGTERM)
+    handed_over.check(verdicts, [second])
+
+    work, third = Work("migration", second, server), fleet.add_edge("eu", bucket)
+    fleet.end_edge(second, signal.SIGTERM)
+    work.check(verdicts, [third])
+
+    fleet.add_edge("us", store.edge_table("us"))
+    for name, how, interrupted in [("kill", signal.SIGKILL, MAX_IN_FLIGHT), ("stop", signal.SIGTERM, 0)]:
+        old = fleet.edges("eu")[0]
+        fleet.add_edge("eu", bucket)
+        work = Work(name, old, server)
+        fleet.end_edge(old, how)
+        work.check(verdicts, fleet.edges(), interrupted)
+    handed_over.check(verdicts, fleet.edges())
+
+    outage(fleet, store, Work("outage", fleet.edges("eu")[0], server), verdicts)
+
+
+def mix_releases(fleet: Fleet, store: SeaweedFS, server: ModelServer, verdicts: Verdicts, new: str) -> None:
+    """The fleet runs the earlier release. Each version reads the other's objects, and finishes its batches."""
+    bucket = store.edge_table("eu")
+    for name, writing, reading in [("old-to-new", fleet.binary, new), ("new-to-old", new, fleet.binary)]:
+        writer = fleet.add_edge("eu", bucket, binary=writing)
+        reader = fleet.add_edge("eu", bucket, binary=reading)
+        # An edge of another region has to ask over the mesh.
+        remote = fleet.add_edge("us", binary=reading)
+        finished = Work(f"{name}-beside", writer, server)
+        finished.check(verdicts, [reader, writer])
+
+        # Once the writer is gone, only the bucket has these objects.
+        unfinished = Work(f"{name}-takeover", writer, server)
+        fleet.end_edge(writer, signal.SIGKILL)
+        status = json.loads(fetch(reader, unfinished.batch))["status"]
+        verdicts.check(f"{name}: the writer left its batch unfinished", status == "in_progress", status)
+        unfinished.check(verdicts, [reader], MAX_IN_FLIGHT)
+
+        successor = fleet.add_edge("eu", bucket, binary=writing)
+        fleet.end_edge(reader, signal.SIGTERM)
+        unfinished.check(verdicts, [remote, successor], MAX_IN_FLIGHT)
+        for edge in (remote, successor):
+            fleet.end_edge(edge, signal.SIGTERM)
+    # This edge erases the objects of both versions.
+    fleet.add_edge("eu", bucket, binary=new)
+
+
 def main() -> None:
     verdicts, server, size = Verdicts(), ModelServer(output_tokens=40, tokens_per_s=40), catalog.Size(1, 1, 1)
-    with Fleet(sys.argv[1]) as fleet, SeaweedFS(fleet.home / "s3") as store:
+    binary, *released = sys.argv[1:]
+    with Fleet(released[0] if released else binary) as fleet, SeaweedFS(fleet.home / "s3") as store:
         model = catalog.priced_model("m", replicas=catalog.replicas(server.url, "eu", "us"))
         fleet.apply({**catalog.tenants(size), **catalog.keys(size, range(1)), "models": [model]})
-        first, second, bucket = fleet.add_edge("eu"), fleet.add_edge("eu"), store.edge_table("eu")
-        handed_over = Work("handover", first, server)
-        fleet.end_edge(first, signal.SIGTERM)
-        handed_over.check(verdicts, [second])
-
-        work, third = Work("migration", second, server), fleet.add_edge("eu", bucket)
-        fleet.end_edge(second, signal.SIGTERM)
-        work.check(verdicts, [third])
-
-        fleet.add_edge("us", store.edge_table("us"))
-        for name, how, interrupted in [("kill", signal.SIGKILL, MAX_IN_FLIGHT), ("stop", signal.SIGTERM, 0)]:
-            old = fleet.edges("eu")[0]
-            fleet.add_edge("eu", bucket)
-            work = Work(name, old, server)
-            fleet.end_edge(old, how)
-            work.check(verdicts, fleet.edges(), interrupted)
-        handed_over.check(verdicts, fleet.edges())
-
-        outage(fleet, store, Work("outage", fleet.edges("eu")[0], server), verdicts)
+        if released:
+            mix_releases(fleet, store, server, verdicts, binary)
+        else:
+            replace_edges(fleet, store, server, verdicts)
         billed = sum(receipt["cost"] for receipt in fleet.receipts() if receipt["values"]["tenant"] == "tenant-0")
         served = sum(one.cost for one in server.all_work())
         verdicts.check("no more is billed than was served", 0 < billed <= served, f"{billed} of {served} nano-dollars")

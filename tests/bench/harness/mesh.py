@@ -148,7 +148,7 @@ class Mesh(ABC):
         node.pid = self.spawn([*wrapper, executable, node.role, "--config", node.config], node.log).pid
         node.stopped = False
 
-    def add_edge(self, region: str, settings: str = "", name: str | None = None) -> Node:
+    def add_edge(self, region: str, settings: str = "", name: str | None = None, binary: str | None = None) -> Node:
         """Joins and starts an edge as the manual does, and waits until it is ready.
 
         `settings` is TOML for its file: top-level fields, then tables. `name` is that of an ended edge to replace.
@@ -171,7 +171,7 @@ class Mesh(ABC):
             f'[[ingress]]\nlisten = "{address}"\n'
         )
         edge = Node(name, "edge", 0, str(disk / "edge.toml"), str(log), f"http://{address}", region)
-        self.start(edge)
+        self.start(edge, binary)
         self.nodes.pop(name, None)
         self.nodes[name] = edge
         wait_for(f"{name} to be ready; see {log}", edge.is_ready)
