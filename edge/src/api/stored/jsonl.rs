@@ -21,6 +21,9 @@ const MAX_LINE_BYTES: usize = 8 << 20;
 
 const MAX_REPORTED_ERRORS: usize = 20;
 
+/// Stands for a `custom_id` in the search for duplicates. A file's ids themselves can take 25 MB.
+type IdDigest = [u8; 32];
+
 /// The stored JSONL file that holds a batch's requests.
 pub(super) struct BatchInput {
     pub(super) data: ContentReader,
@@ -139,7 +142,11 @@ fn is_utf16(text: &[u8]) -> bool {
 }
 
 /// Returns the code and the message of a line's error.
-fn validate_line(text: &[u8], endpoint: &str, ids: &mut BTreeSet<String>) -> Option<(&'static str, String)> {
+fn validate_line(
+    text: &[u8],
+    endpoint: &str,
+    ids: &mut BTreeSet<IdDigest>,
+) -> Option<(&'static str, String)> {
     let line = match parse_line(text) {
         Ok(line) => line,
         Err(message) => return Some(("invalid_json_line", message)),
@@ -156,7 +163,7 @@ fn validate_line(text: &[u8], endpoint: &str, ids: &mut BTreeSet<String>) -> Opt
         ("too_many_requests", "A batch has at most 50,000 calls; split the file.")
     } else if line.custom_id.len() > 512 {
         ("invalid_request", "`custom_id` must be of at most 512 bytes.")
-    } else if !ids.insert(line.custom_id) {
+    } else if !ids.insert(blake3::hash(line.custom_id.as_bytes()).into()) {
         ("duplicate_custom_id", "`custom_id` must be unique in its file.")
     } else {
         return None;
