@@ -21,7 +21,7 @@ use wire::catalog::{Budget, Change};
 
 use super::caller::Transport;
 use super::server::{Behaviour, COMPLETION, MockServer};
-use super::stage::{OpenResponse, PRICE, catalog, soon, until};
+use super::stage::{OpenResponse, PRICE, catalog, compile_detectors, soon, until};
 use super::world::TestEdge;
 
 const CHAT: &str = "/v1/chat/completions";
@@ -52,6 +52,7 @@ impl GuardedEdge {
     }
 
     async fn with(yaml: &str, adjust: impl FnOnce(&mut Config)) -> Self {
+        compile_detectors();
         let host = Host::real();
         host.formats().raise(2);
         let model = MockServer::start(&host, Behaviour::Complete).await;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use central_core::yaml::{self, SourceFile};
 use edge::config::Config;
 use futures_util::stream;
+use guardrails::{Action, Builtin, Detector, RuleSet, RuleSpec};
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -248,6 +249,13 @@ pub(super) async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
         }
     })
     .await
+}
+
+/// Compiles the built-in detectors, which the whole process shares. Unoptimized, that takes seconds of processor time, and
+/// the content log's first entry would spend them within a test's deadline.
+pub(super) fn compile_detectors() {
+    let mask = |builtin: Builtin| RuleSpec::new(builtin.as_str(), Detector::Builtin(builtin), Action::Mask);
+    RuleSet::compile(&Builtin::ALL.map(mask)).unwrap();
 }
 
 /// A configuration with the objects in `yaml` and a second tenant, whose key is `sk-other`.

@@ -17,7 +17,7 @@ use super::callers::CallerKind;
 use super::entries::{Entry, Family};
 use super::rows::{Naming, Path, Policy};
 use super::upstream::RecordingServer;
-use crate::stage::until;
+use crate::stage::{compile_detectors, until};
 use crate::world::TestEdge;
 
 pub(super) struct PolicyEdge {
@@ -42,6 +42,7 @@ impl PolicyEdge {
 
     /// The region has three edges for every caller but an ordinary key.
     pub(super) async fn start_for(caller: CallerKind, family: Family, path: Path) -> Self {
+        compile_detectors();
         let own = RecordingServer::start().await;
         let other = RecordingServer::start().await;
         let count = if caller == CallerKind::Key { 1 } else { 3 };
@@ -90,6 +91,7 @@ impl PolicyEdge {
 
     /// The server `own` is the replica here, and the server `other` the one abroad.
     pub(super) async fn start_in_two_regions() -> Self {
+        compile_detectors();
         let host = Host::real();
         let authority =
             mesh::pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600)).unwrap();
