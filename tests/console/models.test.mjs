@@ -168,3 +168,30 @@ test("a pasted key file fills in Vertex's form, and a cloud identity needs no cr
   assert.match(identity.yaml, /auth:\n +scheme: google_identity\n/);
   assert.deepEqual([identity.secret, identity.plan.credentials], [undefined, []]);
 });
+
+test("a provider for clients' own credentials needs no key, price or trial", async (t) => {
+  const ui = await mesh.open(t, "#/models?add=provider");
+  const addModel = async (name) => {
+    await ui.press(button(ui, "Continue"));
+    await ui.type(field(ui, "Upstream name"), name);
+    assert.equal(await button(ui, "Run trial").count(), 0);
+    await ui.press(button(ui, "Review plan"));
+    await ui.press(button(ui, "Apply"));
+    await ui.page.waitForURL(new RegExp(name));
+    assert.equal((await model(name)).provider, "own");
+  };
+  await ui.press(ui.page.getByRole("button", { name: /^Other provider/ }));
+  await ui.type(field(ui, "Name"), "own");
+  await ui.type(field(ui, "Address"), (await mesh.api("GET", "/v1/catalog/providers/demo")).base_url);
+  await ui.type(field(ui, "Credential"), "typed-before-the-choice");
+  await ui.select(field(ui, "Authentication"), "client");
+  await ui.checkAccessibility();
+  await addModel("own-first");
+  assert.deepEqual((await mesh.api("GET", "/v1/catalog/providers/own")).auth, { scheme: "client" });
+
+  await ui.go("#/models?tab=providers&provider=own");
+  await ui.page.getByText("No budget counts their requests.").waitFor();
+  assert.equal(await button(ui, "Replace credential").count(), 0);
+  await ui.press(ui.page.getByRole("link", { name: "Add model" }).last());
+  await addModel("own-second");
+});

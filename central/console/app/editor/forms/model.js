@@ -79,13 +79,13 @@ export function McpForm({ children }) {
 }
 
 export function ProviderForm() {
-  const { keys, auth } = useDraft().object;
-  const hasPlainKey = !keys?.length && !/^jwt$|_identity$/.test(auth?.scheme);
+  const { keys, auth, limits } = useDraft().object;
+  const hasPlainKey = !keys?.length && !/^jwt$|^client$|_identity$/.test(auth?.scheme);
   return html`<${Setting} at="base_url" label="Address" hint="A new address needs the credential again." />
     <div class="form-row">
       ${hasPlainKey && html`<${Setting} at="credential" hint="It is stored encrypted and never shown again." />`}
       <${Setting} at="region" hint="The region in which it processes requests. Teams with a data residency need this." placeholder="Not stated" />
     </div>
-    <${Setting} at="limits" label="The account's rate limits" hint="" />
+    ${(auth?.scheme !== "client" || limits) && html`<${Setting} at="limits" label="The account's rate limits" hint="" />`}
     <${More} except=${["name", "base_url", "credential", "region", "limits"]} />`;
 }

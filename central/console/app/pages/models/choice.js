@@ -10,7 +10,7 @@ import { bind } from "./steps.js";
 /**
  * @typedef {import("./draft.js").Draft} Draft @typedef {import("./draft.js").ModelDraft} ModelDraft
  * @typedef {{name: string, operations: string[], context?: number | null, output_cap?: number | null, price?: Record<string, any>}} Offer
- * @typedef {{models: Offer[], date?: string, isConnected: boolean, problem?: string}} Offers
+ * @typedef {{models: Offer[], date?: string, isConnected: boolean, isOfClients: boolean, problem?: string}} Offers
  */
 
 const MAX_LISTED = 200;
@@ -18,11 +18,16 @@ const MAX_LISTED = 200;
 const MAX_PRESELECTED = 8;
 const OPERATIONS = ["chat", "embeddings", "rerank"];
 
+/** Whether the models need no price. @param {Draft} draft */
+const isFree = ({ kind, identity }) => kind === "server" || identity === "client";
+
 /** Reads the catalogue, and asks the server if it has a list at the usual path. That also tests the credential, at no cost. @param {Draft} draft @param {any} [preset] @returns {Promise<Offers>} */
-export async function loadOffers({ kind, name, url, credential, preset: presetName }, preset = {}) {
-  const catalogue = kind === "existing" ? (await api.get(path`/v1/catalog/providers/${name}`)).catalogue : presetName;
+export async function loadOffers({ kind, name, url, credential, identity, preset: presetName }, preset = {}) {
+  const stored = kind === "existing" ? await api.get(path`/v1/catalog/providers/${name}`) : undefined;
+  const catalogue = stored ? stored.catalogue : presetName;
+  const isOfClients = (stored?.auth?.scheme ?? identity) === "client";
   const isUsual = !preset.auth && !preset.request?.chat_path && ["openai", "responses", "anthropic", undefined].includes(preset.dialect);
-  const hasList = kind === "server" || (kind === "provider" && (isUsual || presetName === "anthropic"));
+  const hasList = kind === "server" || (kind === "provider" && !isOfClients && (isUsual || presetName === "anthropic"));
   /** @type {[Api.KnownModelsResponse | undefined, Api.ServerModelsResponse | ApiError | undefined]} */
   const [known, listed] = await Promise.all([
     catalogue ? api.get(path`/v1/presets/${catalogue}/models`) : undefined,
@@ -30,7 +35,7 @@ export async function loadOffers({ kind, name, url, credential, preset: presetNa
   ]);
   const [served, problem] = listed instanceof ApiError ? [undefined, listed.message] : [listed?.models];
   const names = new Set(known?.models.map((model) => model.name));
-  return { models: [...(known?.models ?? []), ...(served?.filter((model) => !names.has(model.name)) ?? [])], date: known?.date, isConnected: !!served, problem };
+  return { models: [...(known?.models ?? []), ...(served?.filter((model) => !names.has(model.name)) ?? [])], date: known?.date, isConnected: !!served, isOfClients, problem };
 }
 
 /** @param {Offer} offer @returns {ModelDraft} */
@@ -60,7 +65,7 @@ function OfferList({ draft, update, offers }) {
     return html`<li key=${offer.name}>
       ${draft.all ? html`<span class="clip">${offer.name}</span>` : html`<${Checkbox} label=${html`<span class="clip">${offer.name}</span>`} value=${others.length < draft.models.length} onValue=${choose} />`}
       <span class="muted small wide-only">${sentenceCase(offer.operations[0] ?? "")}${offer.context && `, ${fmt.compact(offer.context)} context`}</span>
-      <span class="muted small num">${offer.price ? priceText(offer.price) : draft.kind === "server" ? "No charge" : "No listed price"}</span>
+      <span class="muted small num">${draft.identity === "client" ? "The client pays" : offer.price ? priceText(offer.price) : draft.kind === "server" ? "No charge" : "No listed price"}</span>
     </li>`;
   };
   return html`<div class="stack tight">
@@ -82,8 +87,8 @@ function ModelFields({ draft, update, offers, model }) {
   const field = (label, key, at, attributes) => html`<${Field} label=${label} name="models[${index}].${at}"><${Input} ...${attributes} ...${bind(model, key, change)} /><//>`;
   // Without these, a budget cannot bound the cost of a request. A typed price replaces the catalogue's as a whole.
   // The catalogue may know a typed name, so with a catalogue the plan tells whether a price is needed.
-  const required = draft.kind !== "server" && !offer?.price && (!!model.input || !offers.models.some(({ price }) => price));
-  const rate = (/** @type {string} */ name) => ({ inputmode: "decimal", required: required || !!(model.input || model.cached || model.output), placeholder: offer?.price?.[name] ?? (draft.kind === "server" ? "0" : required ? "" : "From the catalogue") });
+  const required = !isFree(draft) && !offer?.price && (!!model.input || !offers.models.some(({ price }) => price));
+  const rate = (/** @type {string} */ name) => ({ inputmode: "decimal", required: required || !!(model.input || model.cached || model.output), placeholder: offer?.price?.[name] ?? (isFree(draft) ? "0" : required ? "" : "From the catalogue") });
   const isChat = operation === "chat";
   return html`<fieldset class="models-draft">
     <legend class="clip">${publicName(model) || "New model"}</legend>

@@ -7,7 +7,7 @@ import { CREDENTIAL } from "./credential.js";
  *   input: string, cached: string, output: string, offer?: import("./choice.js").Offer}} ModelDraft
  * @typedef {{kind: "provider" | "server" | "existing", preset: string, name: string, url: string, region: string, credential: string,
  *   authRegion: string, account: string, identity: string, all: boolean, models: ModelDraft[]}} Draft
- * `server` gives the models a replica instead of a provider. `identity` is the scheme of a cloud identity, which replaces the credential, or "".
+ * `server` gives the models a replica instead of a provider. `identity` is a scheme that needs no stored credential (a cloud identity or "client"), or "".
  * `all` adds every model of the catalogue by one wildcard. A model with an `offer` was chosen from a list.
  */
 
@@ -28,7 +28,7 @@ const figure = (text) => (/^\d{1,9}(\.\d{1,6})?$/.test(text.trim()) ? Number(tex
 
 /** @param {Draft} draft */
 function provider({ name, preset, url, region, credential, authRegion, account, identity }) {
-  const fields = { scheme: given(identity), region: given(authRegion), claims: given(account) && { iss: given(account) } };
+  const fields = { scheme: given(identity), region: identity === "client" ? undefined : given(authRegion), claims: given(account) && { iss: given(account) } };
   const auth = Object.values(fields).some(Boolean) ? fields : undefined;
   return { name: name.trim(), owner: "api", preset: given(preset), base_url: given(url), region: given(region), auth, credential: given(credential) && CREDENTIAL };
 }
@@ -56,7 +56,9 @@ function modelObject(draft, model, stage) {
 /** @param {Draft} draft @param {Stage} stage */
 function modelObjects(draft, stage) {
   const name = draft.name.trim();
-  return draft.all ? [{ name: `${name}/*`, owner: "api", provider: name, short_names: true }] : draft.models.map((model) => modelObject(draft, model, stage));
+  // Clients without a credential must keep the short names of the company's account.
+  const hasShortNames = draft.identity !== "client" || name === draft.preset;
+  return draft.all ? [{ name: `${name}/*`, owner: "api", provider: name, short_names: hasShortNames }] : draft.models.map((model) => modelObject(draft, model, stage));
 }
 
 /** @param {string} field @param {string} what */
@@ -76,7 +78,7 @@ export function draftChange(draft, stage, saved) {
     if (planned.faults?.length) throw new ApiError(422, "invalid", "The input is not valid.", planned.faults.map((fault) => ({ ...fault, line: 0 })));
     const taken = objects.findLast((object) => !saved.has(object) && !planned.plan.steps.some((step) => step.object === object && step.action === "add"));
     const unpriced = planned.plan.steps.find(({ action, object, fields }) => action === "add" && /^model .*[^*]$/.test(object) && !fields.some(({ field }) => field.startsWith("price")));
-    if (unpriced && !taken) throw faultAt(`models[${objects.indexOf(unpriced.object)}].price.input`, "The catalogue does not know this model. Enter its price.");
+    if (unpriced && !taken && draft.identity !== "client") throw faultAt(`models[${objects.indexOf(unpriced.object)}].price.input`, "The catalogue does not know this model. Enter its price.");
     if (!taken) return planned;
     const field = taken.startsWith("model") ? `models[${objects.indexOf(taken)}].name` : "providers[0].name";
     throw faultAt(field, `The ${taken} already exists. Choose another name.`);

@@ -3,7 +3,7 @@ import { html, useState } from "../../vendor.js";
 import { ObjectActions } from "../../editor.js";
 import { filesChange, fmt, href, path, route, setQuery, toYaml, useApi, useDebounced, useCurrentSummary, usePaged } from "../../lib.js";
 import { Age, Button, ChangeDialog, Drawer, Empty, Facts, Field, Filters, Loaded, Notice, SearchBox, Section, Select, Status, Table } from "../../ui.js";
-import { CREDENTIAL, CredentialField } from "./credential.js";
+import { CLIENT_HINT, CREDENTIAL, CredentialField } from "./credential.js";
 
 /** @typedef {Resource<Api.StatusResponse>} MeshStatus */
 
@@ -37,7 +37,7 @@ export function Providers() {
   const columns = [
     { title: "Provider", cell: ({ name }) => String(name) },
     { title: "Address", wide: true, cell: ({ base_url: url }) => html`<span class="mono muted clip">${url}</span>` },
-    { title: "Keys", cell: ({ name }) => html`<${KeySummary} name=${name} status=${status.data} />` },
+    { title: "Keys", cell: ({ name, auth }) => (auth?.scheme === "client" ? "Clients' own" : html`<${KeySummary} name=${name} status=${status.data} />`) },
     { title: "Models", align: "right", wide: true, cell: ({ name }) => fmt.count(status.data?.models.filter((model) => model.provider === name).length) },
     { title: "Requests/s", align: "right", cell: (row) => fmt.rate(traffic(row)?.rate) },
     { title: "Failed", align: "right", wide: true, cell: (row) => fmt.percent((traffic(row)?.failure_rate ?? NaN) / (traffic(row)?.rate ?? NaN)) },
@@ -67,7 +67,7 @@ function ProviderDrawer({ name, status }) {
   /** @param {Api.ConfigProvider} provider */
   const body = (provider) =>
     html`<${ObjectActions} kind="provider" object=${provider} effect="Its models must be deleted first." onDeleted=${close}>
-        ${!provider.auth?.scheme?.endsWith("_identity") && html`<${Button} small icon="key" needs="change_config" onClick=${() => setReplacing(true)}>Replace credential<//>`}
+        ${!/^client$|_identity$/.test(provider.auth?.scheme ?? "") && html`<${Button} small icon="key" needs="change_config" onClick=${() => setReplacing(true)}>Replace credential<//>`}
       <//>
       ${outage && html`<${Notice} tone="warn" title="Its status page reports an outage">${outage}<//>`}
       <${Facts}
@@ -80,7 +80,7 @@ function ProviderDrawer({ name, status }) {
           ["Traffic", html`<a href=${href(["regions", `provider:${name}`])}>Drain or evacuate</a>`],
         ]}
       />
-      <${Keys} name=${name} status=${status} />
+      ${provider.auth?.scheme === "client" ? html`<${Notice} title="Each client's own credential">${CLIENT_HINT}<//>` : html`<${Keys} name=${name} status=${status} />`}
       ${replacing && html`<${CredentialDialog} provider=${provider} onClose=${() => setReplacing(false)} />`}`;
   const add = html`<${Button} small icon="plus" needs="change_config" href=${href("models", { add: "model", provider: name })}>Add model<//>`;
   return html`<${Drawer} title=${name} subtitle="Provider" actions=${add} onClose=${close}><${Loaded} source=${source} children=${body} /><//>`;

@@ -2,7 +2,7 @@
 import { html, useEffect } from "../../vendor.js";
 import { useApi, useLive } from "../../lib.js";
 import { Field, Input, Loaded, Select } from "../../ui.js";
-import { CredentialField } from "./credential.js";
+import { CLIENT_HINT, CredentialField } from "./credential.js";
 
 /** @typedef {import("./draft.js").Draft} Draft */
 /** @typedef {{draft: Draft, update: (changes: Partial<Draft>) => void, presets: Resource<Api.PresetsResponse>}} StepProps */
@@ -84,11 +84,13 @@ function readKeyFile(text) {
 /** The fields that authenticate at the upstream. @param {StepProps & {scheme?: string}} props */
 function Authentication({ draft, update, scheme }) {
   const identity = IDENTITIES[draft.preset.split("-")[0]];
-  const ways = [{ value: "", label: "A stored credential" }, { value: identity, label: "The cloud identity of the calling node" }];
-  const hint = draft.identity && "Each node gets short-lived tokens from the platform that it runs on.";
+  const ways = [{ value: "", label: "A stored credential", hint: "" }];
+  if (identity) ways.push({ value: identity, label: "The cloud identity of the calling node", hint: "Each node gets short-lived tokens from the platform that it runs on." });
+  if (draft.kind === "provider") ways.push({ value: "client", label: "Each client's own credential", hint: CLIENT_HINT });
+  const hint = ways.find(({ value }) => value === draft.identity)?.hint;
   const onIdentity = (/** @type {string} */ chosen) => update({ identity: chosen, credential: "", account: "" });
   const onCredential = (/** @type {string} */ text) => update(scheme === "jwt" ? readKeyFile(text) : { credential: text });
-  return html`${identity && html`<${Field} label="Authentication" name="auth.scheme" hint=${hint}><${Select} options=${ways} value=${draft.identity} onValue=${onIdentity} /><//>`}
+  return html`${ways.length > 1 && html`<${Field} label="Authentication" name="auth.scheme" hint=${hint}><${Select} options=${ways} value=${draft.identity} onValue=${onIdentity} /><//>`}
   ${!draft.identity &&
   html`<${CredentialField} required=${draft.kind !== "server" && !!draft.preset} scheme=${scheme} value=${draft.credential} onValue=${onCredential} />
     ${scheme === "jwt" &&

@@ -29,12 +29,12 @@ function stepOf({ field }, steps) {
 export function Wizard({ existing }) {
   const isNew = existing === undefined;
   const saved = useRef(/** @type {Set<string>} */ (new Set())).current;
-  // Once a trial has begun, a failed check blocks the models.
-  const hasDrafts = saved.size > 0;
-  const steps = [...(isNew ? ["preset", "credential"] : ["existing"]), "models", ...(hasDrafts ? ["trial"] : []), "apply"];
-  const [step, setStep] = useState(steps[0]);
   const blank = { preset: "", name: existing ?? "", url: "", region: "", credential: "", authRegion: "", account: "", identity: "" };
   const [draft, setDraft] = useState(() => /** @type {Draft} */ ({ ...blank, kind: isNew ? "provider" : "existing", all: false, models: [] }));
+  // Once a trial has begun, a failed check blocks the models. A trial has no client's credential.
+  const hasDrafts = saved.size > 0 && draft.identity !== "client";
+  const steps = [...(isNew ? ["preset", "credential"] : ["existing"]), "models", ...(hasDrafts ? ["trial"] : []), "apply"];
+  const [step, setStep] = useState(steps[0]);
   const [offers, setOffers] = useState(/** @type {import("./choice.js").Offers | null} */ (null));
   const presets = useApi("/v1/presets");
   /** @param {Api.SettingError[]} faults */
@@ -52,6 +52,7 @@ export function Wizard({ existing }) {
     if (steps[place + 1] === "models") {
       const found = await loadOffers(draft, presets.data?.presets[draft.preset]);
       setOffers(found);
+      if (!isNew) update({ identity: found.isOfClients ? "client" : "" });
       setDraft((old) => ({ ...old, ...firstChoice(old, found) }));
     }
     return setStep(steps[place + 1]);
@@ -77,7 +78,7 @@ export function Wizard({ existing }) {
                 ${form ? html`<${form} ...${{ draft, update, presets, offers, hasDrafts, next: advance.run }} />` : html`<${Results} draft=${draft} trial=${trial} />`}
               <//>
               <${ErrorNotice} error=${error} />
-              ${step !== "preset" && html`<${Buttons} ...${{ step, trial, hasDrafts }} canTry=${!draft.all} busy=${advance.busy} onBack=${place ? () => setStep(steps[place - 1]) : undefined} />`}
+              ${step !== "preset" && html`<${Buttons} ...${{ step, trial, hasDrafts }} canTry=${!draft.all && draft.identity !== "client"} busy=${advance.busy} onBack=${place ? () => setStep(steps[place - 1]) : undefined} />`}
             </form>`}
       </div>
     </div>
