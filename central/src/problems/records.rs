@@ -91,7 +91,7 @@ pub(super) fn shown(item: &AttentionItem, reach: &Reach, catalog: &Catalog) -> O
     let finding = Finding::new(
         kind,
         models.first()?,
-        format!("A problem outside your team affects {}.", joined(&models, ", ")),
+        format!("A problem outside your tenant affects {}.", joined(&models, ", ")),
         format!("Requests may {verb}."),
         "Use another model meanwhile, or ask the gateway's operators, who see the cause.",
     );

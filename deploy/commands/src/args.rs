@@ -222,7 +222,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: keys::Keys,
     },
-    /// Get a personal key, or manage those of a team
+    /// Get a personal key, or manage those of a tenant
     People {
         #[command(subcommand)]
         command: people::People,

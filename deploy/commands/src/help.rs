@@ -22,7 +22,7 @@ use crate::out;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Getting started", &["serve", "up", "console", "status", "doctor"]),
     ("Models and tools", &["providers", "models", "routes", "guardrails", "mcp", "cache"]),
-    ("Teams and access", &["tenants", "keys", "people", "budgets", "auth"]),
+    ("Tenants and access", &["tenants", "keys", "people", "budgets", "auth"]),
     ("Requests and spend", &["requests", "explain", "usage"]),
     ("Operation", &["config", "reload", "audit", "backup", "recover", "regions", "dns", "nodes"]),
     ("Shell", &["completions", "man", "help"]),

@@ -98,7 +98,7 @@ async fn serve(
     summary::print_console(setup.layout, children, console.as_deref());
     // Scripts wait for this line, so it is the last.
     out::line(format_args!(
-        "Logs and call records are in {}. Ctrl-C stops the mesh.",
+        "Logs and request records are in {}. Ctrl-C stops the mesh.",
         setup.layout.home().display()
     ));
     loop {

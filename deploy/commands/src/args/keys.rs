@@ -51,7 +51,7 @@ pub(crate) struct CreateKeyArgs {
     /// Name for people, in any script
     #[arg(long, value_name = "TEXT")]
     pub(crate) display_name: Option<String>,
-    /// Tenant (team) that the key belongs to [default: the only one, `default` or `main`]
+    /// Tenant that the key belongs to [default: the only one, `default` or `main`]
     #[arg(long, alias = "team")]
     pub(crate) tenant: Option<String>,
     /// App of that tenant [default: the only one, or `default`]

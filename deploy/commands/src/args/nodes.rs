@@ -99,7 +99,7 @@ pub(crate) struct Up {
     /// Directory of tokenizer files (NAME.json) that models can reference
     #[arg(long, value_name = "DIR")]
     pub(crate) tokenizers: Option<PathBuf>,
-    /// Export traces of all calls to an OpenTelemetry collector at this OTLP/HTTP base URL
+    /// Export traces of all requests to an OpenTelemetry collector at this OTLP/HTTP base URL
     #[arg(long, value_name = "URL")]
     pub(crate) traces: Option<String>,
 }

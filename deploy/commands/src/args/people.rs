@@ -13,7 +13,7 @@ pub(crate) enum People {
     /// Sign in, get a personal key, and print the settings for Claude Code, Codex and SDKs
     #[command(after_help = "Examples:\n  portolan people key --admin gateway.example.com:7500 --ca ca.pem")]
     Key {
-        /// Tenant (team) of the key [default: the only one]
+        /// Tenant of the key [default: the only one]
         #[arg(long, alias = "team")]
         tenant: Option<String>,
         /// Model in the settings [default: the first that the key may request]
@@ -67,7 +67,7 @@ pub(crate) enum People {
 
 #[derive(Debug, Args)]
 pub(crate) struct TeamArgs {
-    /// Tenant (team) [default: the only one]
+    /// Tenant [default: the only one]
     #[arg(long, alias = "team")]
     pub(crate) tenant: Option<String>,
     #[command(flatten)]

@@ -57,7 +57,7 @@ Examples:
     Promote {
         #[command(flatten)]
         rollout: NamedRollout,
-        /// Promote even if the step has too few calls, or the checks are in doubt
+        /// Promote even if the step has too few requests, or the checks are in doubt
         #[arg(long)]
         force: bool,
     },
@@ -99,16 +99,16 @@ pub(crate) struct StartRolloutArgs {
     /// Minimum time at each step, such as 90s or 2h [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) dwell: Option<u64>,
-    /// Minimum number of the canary's calls at each step [default: 200]
+    /// Minimum number of the canary's requests at each step [default: 200]
     #[arg(long, value_name = "N")]
     pub(crate) min_calls: Option<u32>,
-    /// Tolerated excess of failed and cut calls, in percentage points [default: 2]
+    /// Tolerated excess of failed and cut requests, in percentage points [default: 2]
     #[arg(long, value_name = "POINTS", value_parser = percent)]
     pub(crate) max_harm: Option<f64>,
     /// Tolerated time to the first byte and per token, as a multiple of the baseline's [default: 1.5]
     #[arg(long, value_name = "FACTOR", value_parser = number)]
     pub(crate) max_latency: Option<f64>,
-    /// Tolerated cost per call, as a multiple of the baseline's [default: 1.5]
+    /// Tolerated cost per request, as a multiple of the baseline's [default: 1.5]
     #[arg(long, value_name = "FACTOR", value_parser = number)]
     pub(crate) max_cost: Option<f64>,
     /// Checks that never abort the rollout, as `rollout status` names them

@@ -31,7 +31,7 @@ pub(crate) struct Serve {
     /// Directory for all state; created if it does not exist [default: portolan-data]
     #[arg(long, value_name = "DIR", env = "PORTOLAN_DATA")]
     pub(crate) data: Option<PathBuf>,
-    /// Add the providers whose keys are in the environment, and a first team and key; the default without files and --data
+    /// Add the providers whose keys are in the environment, and a first tenant and key; the default without files and --data
     #[arg(long, conflicts_with = "files")]
     pub(crate) setup: bool,
     /// Address for clients, IP:PORT; port 0 picks a free one [default: 127.0.0.1:8080]

@@ -17,7 +17,7 @@ pub(crate) struct VerifyArgs {
     /// Spending cap in dollars [default: the model's `verify.max_cost`, or 0.05]
     #[arg(long, value_name = "USD", value_parser = settings::decimal::dollars)]
     pub(crate) max_cost: Option<NanoUsd>,
-    /// Edge that makes the calls [default: one in a region with a replica]
+    /// Edge that sends the requests [default: one in a region with a replica]
     #[arg(long, value_name = "NAME")]
     pub(crate) edge: Option<Name>,
     #[command(flatten)]

@@ -67,7 +67,7 @@ pub(super) async fn check(admin: &AdminClient, options: &BillsCheckArgs) -> CliR
         return Err(CliError::new(ExitReason::CheckFailed, message).hint(hint));
     }
     Err(CliError::new(ExitReason::CheckFailed, message).hint(
-        "`portolan usage receipts --provider NAME --since TIME --until TIME` lists the calls; add `--kind overhead` for failed attempts, which were already charged to budgets; `portolan budgets correct` charges or credits a budget",
+        "`portolan usage receipts --provider NAME --since TIME --until TIME` lists the requests; add `--kind overhead` for failed attempts, which were already charged to budgets; `portolan budgets correct` charges or credits a budget",
     ))
 }
 

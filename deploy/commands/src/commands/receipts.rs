@@ -42,7 +42,7 @@ pub(super) async fn show(admin: &AdminClient, options: &args::Receipts) -> CliRe
     if found.receipts.is_empty() && options.request.is_some() {
         let message = "no receipt was found for that request";
         return Err(CliError::new(ExitReason::Refused, message).hint(
-            "receipts arrive up to a second after a call ends; rejected calls have none; for an idempotent replay, use the ID in its x-portolan-original-request header",
+            "receipts arrive up to a second after a request ends; rejected requests have none; for an idempotent replay, use the ID in its x-portolan-original-request header",
         ));
     }
     match options.chosen.format() {

@@ -109,7 +109,7 @@ pub(crate) fn plan(report: &ReportArgs) -> CliResult {
         }
         if table.is_empty() {
             out::line(
-                "no traffic plan yet: models with replicas are planned within ten seconds of their first few calls (use -f FILE to preview configuration changes)",
+                "no traffic plan yet: models with replicas are planned within ten seconds of their first few requests (use -f FILE to preview configuration changes)",
             );
         } else {
             out::line(format!(
@@ -133,7 +133,7 @@ fn return_to_service(site: &SiteName, request: &SiteReturnRequest, report: &Repo
     send_order(site, "return", request, report)?;
     if let Some(model) = request.model.as_ref().filter(|_| !report.json) {
         out::line(format!(
-            "released {model} at {site}; traffic returns gradually, and it is latched again if the cause persists"
+            "released {model} at {site}; traffic returns gradually, and it is cordoned again if the cause persists"
         ));
     }
     Ok(())
@@ -174,7 +174,7 @@ fn show(regions: &RegionsResponse, tables: &[Table], as_json: bool) -> CliResult
     }
     for LatchRow { latch, cause, since } in &regions.latches {
         out::line(format!(
-            "latched: {latch} ({cause}, {}), until `portolan regions resume {} --model {}`",
+            "cordoned: {latch} ({cause}, {}), until `portolan regions resume {} --model {}`",
             utc(since.as_millis()),
             latch.site,
             latch.model

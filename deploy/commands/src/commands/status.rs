@@ -285,7 +285,7 @@ fn key_models_table(keys: &[KeyRow]) -> Table {
 fn key_state(suspended_ms: Option<u64>, waits_ms: Option<u64>, label: &str) -> String {
     let seconds = |ms: u64| format!("{} s", ms.div_ceil(1_000));
     match (suspended_ms, waits_ms) {
-        (Some(0), _waits) => "suspended; the next call probes it".to_owned(),
+        (Some(0), _waits) => "suspended; the next request probes it".to_owned(),
         (Some(ms), _waits) => format!("suspended for {}", seconds(ms)),
         (None, Some(ms)) => format!("{label} for {}", seconds(ms)),
         (None, None) => "serving".to_owned(),

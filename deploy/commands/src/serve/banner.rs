@@ -39,7 +39,7 @@ pub(super) fn print(
         });
         let secret = secret.filter(|_secret| shows_secrets);
         lines.push(match secret {
-            Some(secret) => format!("Key: {secret} (shown only now; key {FIRST_KEY} of team {FIRST_TENANT}, ${FIRST_BUDGET} a month)"),
+            Some(secret) => format!("Key: {secret} (shown only now; key {FIRST_KEY} of tenant {FIRST_TENANT}, ${FIRST_BUDGET} a month)"),
             None => format!("Key: `portolan keys create NAME{mesh}` prints a new one"),
         });
         if secret.is_some() && !is_terminal {

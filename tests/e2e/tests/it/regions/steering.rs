@@ -233,7 +233,7 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
         let since = all["latches"][0]["since"].as_u64().unwrap();
         let latch = json!({"site": site, "model": "m", "replica": null, "cause": cause, "since": since});
         assert_eq!(all["latches"], json!([latch]));
-        let line = format!("latched: m at {site} ({cause}, ");
+        let line = format!("cordoned: m at {site} ({cause}, ");
         until("the table", async || operate(mesh, "regions").ok().filter(|told| told.contains(&line))).await;
     };
     eu.mood.send_replace(ModelBehaviour::Greedy);
