@@ -171,17 +171,17 @@ test("an open form outlives its session, and is sent after a sign-in in another 
   const ui = await mesh.open(t, "#/tenants");
   ui.allowStatus(401);
   const dialog = ui.page.locator("dialog");
-  await ui.page.getByRole("button", { name: "New team" }).click();
+  await ui.page.getByRole("button", { name: "New tenant" }).click();
   await dialog.getByLabel("Name", { exact: true }).fill("typed-before");
   await ui.context.clearCookies();
-  await dialog.getByRole("button", { name: "Create team" }).click();
+  await dialog.getByRole("button", { name: "Create tenant" }).click();
   await dialog.getByText("Your session has ended").waitFor();
 
   const other = await ui.context.newPage();
   await other.goto(await mesh.link());
   await other.locator(".frame").waitFor();
   await other.close();
-  await dialog.getByRole("button", { name: "Create team" }).click();
+  await dialog.getByRole("button", { name: "Create tenant" }).click();
   await dialog.getByRole("button", { name: "Done" }).click();
   await heading(ui, "typed-before");
 });

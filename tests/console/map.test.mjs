@@ -27,7 +27,7 @@ byMouseAndKeyboard("a tenant's filter marks the regions outside its residency, a
   const ui = await openHealthyMap(t, { input });
   await (input === "mouse" ? label(ui, "us").hover() : ui.tabTo(label(ui, "us")));
   await until(async () => (await ui.page.locator(".map-rtt").filter({ hasText: /\d ms/ }).count()) === 2);
-  await ui.select(ui.page.getByRole("combobox", { name: "Team" }), "globex");
+  await ui.select(ui.page.getByRole("combobox", { name: "Tenant" }), "globex");
   await shows(ui, "us", "Outside residency");
   assert.doesNotMatch(await label(ui, "eu").innerText(), /Outside/);
   assert.equal(await flow(ui, "ap", "us").count(), 0);

@@ -106,7 +106,7 @@ byMouseAndKeyboard("a route's cache is turned on, shows its savings, is purged a
   await submit(ui, "Purge");
   assert.match(await ask(), /fwd=/);
   await ui.press(button(ui.page, "Purge"));
-  await ui.type(dialog(ui).getByLabel("Only this team"), "demo");
+  await ui.type(dialog(ui).getByLabel("Only this tenant"), "demo");
   await ui.type(dialog(ui).getByLabel("to confirm"), "demo");
   await submit(ui, "Purge");
   assert.match(await ask(), /hit/, "another tenant's purge keeps the entry");
@@ -149,10 +149,10 @@ test("a guardrail is applied to a key and removed again, but not to a team of th
   const gets = (status) => until(async () => (await chat(mesh, secret, { content: "bluebird" })).status === status);
   const ui = await mesh.open(t, "#/guardrails/attached");
   await ui.press(button(drawer(ui), "Apply to…"));
-  await ui.type(dialog(ui).getByLabel("Teams"), "demo");
+  await ui.type(dialog(ui).getByLabel("Tenants"), "demo");
   await ui.type(dialog(ui).getByLabel("Keys"), "attaching");
   await ui.press(button(dialog(ui), "Review plan"));
-  await dialog(ui).getByText("Configuration files own the team demo").waitFor();
+  await dialog(ui).getByText("Configuration files own the tenant demo").waitFor();
   await submit(ui, "Remove demo", "Review plan", "Apply");
   await gets(400);
   await ui.press(button(drawer(ui), "Remove from attaching"));
@@ -182,7 +182,7 @@ test("a prompt gets a new version, which requests get once it is current", async
   await add("route", { name: "pinned", targets: ["demo-large"], prompts: ["house@1"] });
   await ui.press(link(ui, "house"));
   await row(ui, "Applies to", "pinned Route Pinned to 1").waitFor();
-  await row(ui, "Applies to", "prompted Team Current").waitFor();
+  await row(ui, "Applies to", "prompted Tenant Current").waitFor();
   await ui.press(button(ui.page, "New version"));
   const text = `Give no legal advice.\nKeep \${HOME} and ${MARKUP} as they are.`;
   await ui.type(dialog(ui).getByLabel("Text"), text);
@@ -250,7 +250,7 @@ byMouseAndKeyboard("a tool is reviewed, approved, called at its price and revoke
   await drawer(ui).getByText("get_page", { exact: true }).waitFor();
   assert.equal(await link(ui, "Try this model").count(), 0);
   await ui.go(`#/mcp/${name}?tab=access`);
-  await row(ui, "Allow-lists", `${name} Team ${name}/get_\\* None None`).waitFor();
+  await row(ui, "Allow-lists", `${name} Tenant ${name}/get_\\* None None`).waitFor();
   await ui.press(button(ui.page, "Tools"));
   await row(ui, "Tools", "get_page Approved \\$0.0125 1 \\$0.01").waitFor();
   await checkView(ui);

@@ -157,14 +157,14 @@ test("a budget is created and corrected, and spend is shown in another currency"
 
 test("a tenant is created with its residency, an app and members", async (t) => {
   const ui = await mesh.open(t, "#/tenants");
-  await ui.press(button(ui.page, "New team"));
+  await ui.press(button(ui.page, "New tenant"));
   await ui.type(modal(ui).getByLabel("Name", { exact: true }), "created");
   await ui.type(modal(ui).getByLabel("Data residency"), "eu");
   await ui.page.keyboard.press("Enter");
   await ui.press(modal(ui).getByText("Rate limits"));
   await ui.type(modal(ui).getByLabel("Requests per minute"), "600");
   await ui.checkAccessibility();
-  for (const name of ["Create team", "Done", "Apps", "Add app"]) await ui.press(button(ui.page, name));
+  for (const name of ["Create tenant", "Done", "Apps", "Add app"]) await ui.press(button(ui.page, name));
   await ui.type(modal(ui).getByLabel("Name", { exact: true }), "shop");
   await applyChange(ui);
   await ui.press(button(ui.page, "Members"));

@@ -12,7 +12,7 @@ const PAGES = [
   { name: "requests", title: "Requests", group: "", visible: permits("read_usage") },
   { name: "spend", title: "Spend", group: "", visible: permits("read_usage") },
   { name: "playground", title: "Playground", group: "", visible: permits("change_config") },
-  { name: "tenants", title: "Teams", group: "Access", visible: permits("read_config") },
+  { name: "tenants", title: "Tenants", group: "Access", visible: permits("read_config") },
   { name: "keys", title: "Keys", icon: "key", group: "Access", visible: permits("read_config") },
   { name: "personal", title: "My keys", icon: "key", group: "Access", visible: () => !!me.value?.personal_tenants?.length },
   { name: "budgets", title: "Budgets", group: "Access", visible: permits("read_usage") },

@@ -153,12 +153,12 @@ job("a provider's key is enough to call its known models, with a payer that was 
 });
 
 job("one dialog gives a team a key and a budget", async () => {
-  await visit("Teams");
-  await button("New team").click();
+  await visit("Tenants");
+  await button("New tenant").click();
   await field("Name").fill(TEAM);
   await field("Budget").fill("50");
   await look("team");
-  await button("Create team").click();
+  await button("Create tenant").click();
   await text("The key is ready to use");
   await button("Copy the secret").click();
   await text("Copied");
@@ -251,7 +251,7 @@ job("a guardrail is tested with a text, and applied to the team", async () => {
   await field("Test text").fill("Write to ann@example.com");
   await button("Test").click();
   await text("Write to [EMAIL]");
-  await pick(field("Teams"), TEAM_ID);
+  await pick(field("Tenants"), TEAM_ID);
   await look("guardrail");
   await apply();
   assert.match((await chatUntil(400, "gpt-5.4-mini", { content: "Bluebird?" })).body, /guardrail_blocked/);
@@ -267,7 +267,7 @@ job("an MCP server is added for the team, and its tool runs once it is approved"
   await field("Name").fill("wiki");
   await field("Address").fill(url);
   await field("Token").fill("a-token-of-the-wiki");
-  await pick(field("Teams"), TEAM_ID);
+  await pick(field("Tenants"), TEAM_ID);
   await look("mcp");
   await apply();
   await button("Review").click();
@@ -314,7 +314,7 @@ job("the budget of the first start is edited, and stops a new key of its team", 
   await visit("Keys");
   await button("New key").click();
   await field("Name").fill("ann@example.com");
-  await pick(field("Team"), "main");
+  await pick(field("Tenant"), "main");
   await look("key");
   await button("Create key").click();
   const secret = await dialog().locator("pre").first().innerText();
@@ -351,7 +351,7 @@ job("a month's spend in a time zone is a CSV in dollars, which agrees with the p
 
 job("the overview shows today's traffic, a failing model and a server that is down", async () => {
   await visit("Overview");
-  await page.getByRole("table", { name: "Spend by team" }).getByText(TEAM_ID).waitFor();
+  await page.getByRole("table", { name: "Spend by tenant" }).getByText(TEAM_ID).waitFor();
   assert.equal(await page.getByText("Set up your gateway").count(), 0);
   await look("today");
   await ollama.stop();

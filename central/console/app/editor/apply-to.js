@@ -1,4 +1,4 @@
-// Attaches a guardrail, a prompt or an MCP server to teams, keys and routes.
+// Attaches a guardrail, a prompt or an MCP server to tenants, keys and routes.
 import { html, useState } from "../vendor.js";
 import { Button, ChangeDialog, Field } from "../ui.js";
 import { jointChange } from "./changes.js";
@@ -25,11 +25,11 @@ const listedIn = (field) => ({
 
 /** @type {Record<string, Attachment>} */
 export const ATTACHMENTS = {
-  guardrail: { title: "Apply to", hint: "It checks the requests of these teams and keys, and those that name these routes.", kinds: ["tenant", "key", "route"], ...listedIn("guardrails") },
-  prompt: { title: "Apply to", hint: "It goes before the chats of these teams and routes.", kinds: ["tenant", "route"], ...listedIn("prompts") },
+  guardrail: { title: "Apply to", hint: "It checks the requests of these tenants and keys, and those that name these routes.", kinds: ["tenant", "key", "route"], ...listedIn("guardrails") },
+  prompt: { title: "Apply to", hint: "It goes before the chats of these tenants and routes.", kinds: ["tenant", "route"], ...listedIn("prompts") },
   mcp: {
     title: "Give access to",
-    hint: "These teams may use all its approved tools, prompts and resources. Edit a team or key to choose single tools.",
+    hint: "These tenants may use all its approved tools, prompts and resources. Edit a tenant or key to choose single tools.",
     kinds: ["tenant"],
     add: ({ mcp }, name) => ({ mcp: Object.fromEntries(MCP_LISTS.map((list) => [list, [...without(mcp?.[list], name), `${name}/*`]])) }),
     remove: ({ mcp }, name) => ({ mcp: Object.fromEntries(MCP_LISTS.map((list) => [list, without(mcp?.[list], name)])) }),

@@ -14,7 +14,7 @@ export const routeOf = (kind, { tenant = "", name = "" }) => (kind === "app" ? p
 /** Whether configuration files own the object, so that their next apply would undo a change. @param {Named} object */
 export const isInFiles = (object) => object.owner !== "api";
 /** The console's word for a kind. @param {string} kind */
-export const nounOf = (kind) => (kind === "tenant" ? "team" : kind.replace("_", " ").replace("dns", "DNS"));
+export const nounOf = (kind) => kind.replace("_", " ").replace("dns", "DNS");
 
 /** @param {string} verb @param {string} kind @param {Named} object @param {string[]} [rest] */
 const commandFor = (verb, kind, { tenant, name }, rest = []) =>

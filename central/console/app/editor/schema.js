@@ -55,7 +55,6 @@ const SPELLINGS = [
   [/per min$/, "per minute"],
   [/ s$/, " (seconds)"],
   [/ ms$/, " (ms)"],
-  [/\btenant/, "team"],
   [/\b(mcp|url|api|ip|id|ttl|jwks|jwt|https?|dns|tls|sasl|gb|gpu|usd)(?=s?\b)/g, (word) => word.toUpperCase()],
   [/^./, (letter) => letter.toUpperCase()],
 ];

@@ -12,7 +12,7 @@ const TABS = [
   { value: "", label: "Budgets" },
   { value: "corrections", label: "Corrections" },
 ];
-const SCOPES = [{ value: "tenant", label: "team" }, "app", "key", "user", "scenario", "model", "provider"];
+const SCOPES = ["tenant", "app", "key", "user", "scenario", "model", "provider"];
 
 function Accounts() {
   const { parts, query } = route.value;
@@ -40,7 +40,7 @@ export default function Budgets() {
   /** @type {Resource<Api.LedgerResponse>} */
   const ledger = useApi(isOperator() ? "/v1/ledger" : null, { unbalanced: true }, { every: 60_000 });
   const actions = html`<${LedgerStatus} ledger=${ledger} /><${NewBudget} tenant=${tenant} />`;
-  return html`<${Page} title="Budgets" subtitle="Limits on what teams, keys and users spend" actions=${actions}>
+  return html`<${Page} title="Budgets" subtitle="Limits on what tenants, keys and users spend" actions=${actions}>
     ${ledger.data?.balanced === false && html`<${Imbalance} rows=${ledger.data.rows} />`}
     ${isOperator() && html`<${Tabs} label="Views" value=${tab} options=${TABS} onValue=${(/** @type {string} */ tab) => go("budgets", { tab })} />`}
     ${tab === "corrections" && isOperator() ? html`<${Corrections} />` : html`<${Accounts} />`}

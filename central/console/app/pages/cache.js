@@ -28,7 +28,7 @@ export default function Cache() {
 
 /** @param {{cache: Api.CacheResponse}} props */
 function Totals({ cache: { routes, edges } }) {
-  if (!routes.length) return html`<${Empty} icon="cache" title="No route has a cache">Turn it on for a route below. A hit costs nothing, and teams never share a response.<//>`;
+  if (!routes.length) return html`<${Empty} icon="cache" title="No route has a cache">Turn it on for a route below. A hit costs nothing, and tenants never share a response.<//>`;
   if (!edges.length) return null;
   /** @template {string} Name @param {Record<Name, number>[]} rows @param {Name} field */
   const sum = (rows, field) => rows.reduce((total, row) => total + row[field], 0);

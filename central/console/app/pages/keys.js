@@ -1,4 +1,4 @@
-// The Keys page: the API keys of all teams.
+// The Keys page: the API keys of all tenants.
 import { html } from "../vendor.js";
 import { route, setQuery } from "../lib.js";
 import { Button, Page } from "../ui.js";

@@ -30,7 +30,7 @@ function Servers() {
     { title: "Tools offered", align: "right", wide: true, cell: ({ tools }) => fmt.count(new Set(tools.filter(({ state }) => state === "approved").map(({ name }) => name)).size) },
     ...calls.columns,
   ];
-  const empty = html`<${Empty} icon="mcp" title="No MCP servers yet">Add a server, choose the teams that may use it, and approve its tools. Their calls draw on the same budgets as models.<//>`;
+  const empty = html`<${Empty} icon="mcp" title="No MCP servers yet">Add a server, choose the tenants that may use it, and approve its tools. Their calls draw on the same budgets as models.<//>`;
   /** @param {Api.McpServersResponse} response */
   const body = ({ servers, unresponsive }) =>
     servers.length

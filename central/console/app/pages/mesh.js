@@ -44,7 +44,7 @@ function Mesh() {
   const filtered = !!(model || tenant);
   const filters = html`<${Filters}>
     <${SelectChip} label="Model" value=${model} options=${names(whole.summary?.models)} onValue=${filterBy("model")} />
-    <${SelectChip} label="Team" value=${tenant} options=${names(whole.summary?.tenants)} onValue=${filterBy("tenant")} />
+    <${SelectChip} label="Tenant" value=${tenant} options=${names(whole.summary?.tenants)} onValue=${filterBy("tenant")} />
   <//>`;
   return html`<${Page} title="Overview" subtitle=${summary && html`<${Subtitle} ...${{ summary, point, stale, received }} />`} actions=${filters}>
     ${stale && html`<${Notice} tone="warn" title="These figures are stale">${live.error?.message} The console keeps trying to reconnect.<//>`}

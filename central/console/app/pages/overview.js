@@ -18,7 +18,7 @@ function Budgets({ tenant }) {
   /** The tenant's own budgets come first. @param {Api.BudgetsResponse} page */
   const list = ({ budgets }) => {
     const accounts = [...budgets, ...(all.data?.budgets.filter(({ scope }) => !scope.startsWith("tenant ")) ?? [])].slice(0, 4);
-    return accounts.length ? html`<${BudgetList} accounts=${accounts} linked />` : all.data && html`<p class="muted">No budget limits this team.</p>`;
+    return accounts.length ? html`<${BudgetList} accounts=${accounts} linked />` : all.data && html`<p class="muted">No budget limits this tenant.</p>`;
   };
   return html`<${Section} title="Budgets" actions=${html`<a href=${href("budgets", { tenant })}>All budgets</a>`}>
     <${Loaded} source=${own}>${list}<//>${!own.error && html`<${LoadError} source=${all} />`}
@@ -38,7 +38,7 @@ function TenantHome({ tenant }) {
   const models = useChatModels(tenant);
   const actions = html`<${Age} at=${spend.at} staleAfter=${60_000} />
     ${ownTenants().length > 1 &&
-    html`<${SelectChip} label="Team" all=${null} value=${tenant} options=${ownTenants()} onValue=${(/** @type {string} */ tenant) => setQuery({ tenant })} />`}
+    html`<${SelectChip} label="Tenant" all=${null} value=${tenant} options=${ownTenants()} onValue=${(/** @type {string} */ tenant) => setQuery({ tenant })} />`}
     <${Button} kind="primary" icon="plus" needs="change_config" onClick=${() => setAdding(true)}>New key<//>`;
   const isPartial = !!(recent.data?.unresponsive.length || recent.data?.withheld.length);
   return html`<${Page} title=${tenant} subtitle="Your spend, budgets and models" actions=${actions}>
@@ -68,5 +68,5 @@ export default function Overview() {
   if (isKeyHolder()) return html`<${KeyHolder} />`;
   const tenant = ownTenants().find((name) => name === route.value.query.tenant) ?? ownTenants()[0];
   if (tenant) return html`<${TenantHome} key=${tenant} tenant=${tenant} />`;
-  return html`<${Page} title="Overview"><${Empty} icon="lock" title="You have no role in a team">Ask an admin to add you as a member.<//><//>`;
+  return html`<${Page} title="Overview"><${Empty} icon="lock" title="You have no role in a tenant">Ask an admin to add you as a member.<//><//>`;
 }

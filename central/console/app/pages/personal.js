@@ -69,7 +69,7 @@ export default function Personal() {
     refresh();
   });
   const actions = html`<${Age} at=${own.at} staleAfter=${90_000} />
-    ${tenants.length > 1 && html`<${SelectChip} label="Team" all=${null} value=${tenant} options=${tenants} onValue=${(/** @type {string} */ tenant) => setQuery({ tenant })} />`}
+    ${tenants.length > 1 && html`<${SelectChip} label="Tenant" all=${null} value=${tenant} options=${tenants} onValue=${(/** @type {string} */ tenant) => setQuery({ tenant })} />`}
     <${Button} kind="primary" icon="plus" busy=${mint.busy} onClick=${mint.run}>New key<//>`;
   return html`<${Page} title="My keys" subtitle="All your keys of ${tenant} share one budget" actions=${actions}>
     <${ErrorNotice} error=${mint.error} />

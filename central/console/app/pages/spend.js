@@ -10,7 +10,7 @@ import { CHARTED_ROWS, SpendChart, SpendGaps, SpendStats, changeText, moneyIn, r
 
 /** @type {Record<string, string>} */
 const DIMENSIONS = {
-  tenant: "Team",
+  tenant: "Tenant",
   app: "App",
   key: "Key",
   model: "Model",

@@ -1,10 +1,10 @@
-// The Teams page: all tenants with their spend, or one tenant.
+// The Tenants page: all tenants with their spend, or one tenant.
 import { html } from "../vendor.js";
 import { fmt, href, isOperator, ownTenants, route, setQuery, useApi, useDebounced, usePaged } from "../lib.js";
 import { Badge, Button, Empty, Filters, LoadError, Meter, Page, SearchBox, Table } from "../ui.js";
 import { SpendGaps, changeText, moneyIn } from "./spend/report.js";
 import AllKeys from "./keys.js";
-import { NewTeam } from "./tenants/create.js";
+import { NewTenant } from "./tenants/create.js";
 import { limitsText, shownName } from "./tenants/objects.js";
 import { Tenant } from "./tenants/tenant.js";
 
@@ -33,7 +33,7 @@ function TenantList() {
   const money = moneyIn(report?.currency);
   /** @type {(Column<Api.ConfigTenant> | false)[]} */
   const columns = [
-    { title: "Team", cell: shownName },
+    { title: "Tenant", cell: shownName },
     !!tenants.rows?.some(({ residency }) => residency) && { title: "Residency", cell: (tenant) => tenant.residency?.map((region) => html`<${Badge}>${region}<//> `) ?? html`<span class="muted">Any region</span>` },
     { title: "Rate limits", wide: true, cell: (tenant) => limitsText(tenant.limits) || html`<span class="muted">None</span>` },
     { title: "Requests", align: "right", wide: true, cell: (tenant) => fmt.count(total(tenant)?.calls) },
@@ -42,22 +42,22 @@ function TenantList() {
     { title: "Change", align: "right", wide: true, cell: change },
   ];
   const empty = q
-    ? html`<${Empty} icon="search" title="No team matches">The search finds names by their beginning.<//>`
-    : html`<${Empty} icon="tenants" title="No teams yet">Choose “New team” to give a team or a customer its own key and budget.<//>`;
+    ? html`<${Empty} icon="search" title="No tenant matches">The search finds names by their beginning.<//>`
+    : html`<${Empty} icon="tenants" title="No tenants yet">Choose “New tenant” to give a team or a customer its own key and budget.<//>`;
   const rowHref = (/** @type {Api.ConfigTenant} */ tenant) => href(["tenants", tenant.name]);
-  return html`<${Filters}><${SearchBox} label="Find a team" value=${q} onValue=${(/** @type {string} */ q) => setQuery({ q })} /><//>
+  return html`<${Filters}><${SearchBox} label="Find a tenant" value=${q} onValue=${(/** @type {string} */ q) => setQuery({ q })} /><//>
     <${LoadError} source=${spend} />${report && html`<${SpendGaps} report=${report} />`}
-    <${Table} label="Teams" source=${tenants} rowKey=${(/** @type {Api.ConfigTenant} */ tenant) => tenant.name} ...${{ columns, rowHref, empty }} />`;
+    <${Table} label="Tenants" source=${tenants} rowKey=${(/** @type {Api.ConfigTenant} */ tenant) => tenant.name} ...${{ columns, rowHref, empty }} />`;
 }
 
 function AllTenants() {
   const { tab, add } = route.value.query;
   // Links of earlier releases have the keys as a tab of this page.
   if (tab === "keys") return html`<${AllKeys} />`;
-  const actions = isOperator() && html`<${Button} kind="primary" icon="plus" needs="change_config" onClick=${() => setQuery({ add: "team" })}>New team<//>`;
-  return html`<${Page} title="Teams" subtitle="Each has its own keys, budgets and rules. Files and the API call them tenants" actions=${actions}>
+  const actions = isOperator() && html`<${Button} kind="primary" icon="plus" needs="change_config" onClick=${() => setQuery({ add: "tenant" })}>New tenant<//>`;
+  return html`<${Page} title="Tenants" subtitle="Teams or customers, each with its own keys, budgets and rules" actions=${actions}>
     <${TenantList} />
-    ${add && html`<${NewTeam} onClose=${() => setQuery({ add: undefined })} />`}
+    ${add && html`<${NewTenant} onClose=${() => setQuery({ add: undefined })} />`}
   <//>`;
 }
 

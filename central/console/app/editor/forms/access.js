@@ -4,7 +4,7 @@ import { isOperator } from "../../lib.js";
 import { useDraft } from "../draft.js";
 import { More, NewName, Setting } from "../setting.js";
 
-const TEAM_ROLES = [
+const TENANT_ROLES = [
   { value: "member", label: "Member: reads keys, spend and requests" },
   { value: "admin", label: "Admin: also manages keys, apps, budgets and members" },
 ];
@@ -18,7 +18,7 @@ export const GATEWAY_ROLES = [
 
 export function RoleForm() {
   const { tenant, groups, subjects, claims } = useDraft().object;
-  return html`<div class="form-row"><${NewName} /><${Setting} at="role" hint="" options=${tenant ? TEAM_ROLES : GATEWAY_ROLES} /></div>
+  return html`<div class="form-row"><${NewName} /><${Setting} at="role" hint="" options=${tenant ? TENANT_ROLES : GATEWAY_ROLES} /></div>
     <${Setting} at="issuer" label="Identity provider" hint="The source of the groups and users." required=${!!(groups || subjects || claims)} />
     <div class="form-grid">
       <${Setting} at="groups" hint="" /><${Setting} at="subjects" label="Users" hint="" placeholder="Values of the claim sub" />

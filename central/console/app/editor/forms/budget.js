@@ -8,10 +8,10 @@ import { More, NewName, Setting } from "../setting.js";
 
 /** Each kind of scope, named by the field that marks it. Only an operator sets those that bound a whole tenant. */
 const SCOPES = [
-  { value: "tenant", label: "A team", fields: ["tenant"], operator: true },
+  { value: "tenant", label: "A tenant", fields: ["tenant"], operator: true },
   { value: "key", label: "A key", fields: ["key"] },
   { value: "app", label: "An app", fields: ["tenant", "app"] },
-  { value: "each", label: "Each end user of a team", fields: ["tenant"] },
+  { value: "each", label: "Each end user of a tenant", fields: ["tenant"] },
   { value: "scenario", label: "A scenario", fields: ["tenant", "scenario"] },
   { value: "model", label: "A model", fields: ["model"], operator: true },
   { value: "key_model", label: "A key at one model", fields: ["key", "model"] },

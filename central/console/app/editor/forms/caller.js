@@ -1,4 +1,4 @@
-// The form of a team, an app or a key, which share most of their settings.
+// The form of a tenant, an app or a key, which share most of their settings.
 import { html } from "../../vendor.js";
 import { useLive } from "../../lib.js";
 import { Checkbox, Field, Input } from "../../ui.js";
@@ -31,10 +31,10 @@ function Expiry() {
   <//>`;
 }
 
-/** The content log that covers all of a team's requests. @param {Api.ConfigTenant} tenant @param {Api.LiveSummary} [summary] */
+/** The content log that covers all of a tenant's requests. @param {Api.ConfigTenant} tenant @param {Api.LiveSummary} [summary] */
 export const wholeContentLog = ({ residency }, summary) => ({ regions: residency ?? summary?.regions.map(({ name }) => name) ?? [] });
 
-function TeamData() {
+function TenantData() {
   const { object, set } = useDraft();
   const { summary } = useLive();
   const hasRegions = (summary?.regions.length ?? 0) > 1 || !!object.residency;
@@ -50,13 +50,13 @@ function TeamData() {
 /** Everything but the names. */
 export function CallerSettings() {
   const { kind, object } = useDraft();
-  const isTeam = kind === "tenant";
-  return html`<${Setting} at="models" label="Allowed models" hint="" placeholder=${isTeam ? "All" : "All that the team may use"} />
+  const isTenant = kind === "tenant";
+  return html`<${Setting} at="models" label="Allowed models" hint="" placeholder=${isTenant ? "All" : "All that the tenant may use"} />
     <div class="form-row">
-      <${Setting} at="guardrails" hint="" placeholder=${isTeam ? "None" : "Those of the team"} />
-      <${Setting} at="mcp.tools" label="MCP tools" hint="" placeholder=${isTeam || object.mcp ? "None" : "Those of the team"} />
+      <${Setting} at="guardrails" hint="" placeholder=${isTenant ? "None" : "Those of the tenant"} />
+      <${Setting} at="mcp.tools" label="MCP tools" hint="" placeholder=${isTenant || object.mcp ? "None" : "Those of the tenant"} />
     </div>
-    ${isTeam && html`<${TeamData} />`}
+    ${isTenant && html`<${TenantData} />`}
     <${RateLimits} />
     <${More} except=${PLACED}>
       ${object.content_log && html`<${Setting} at="content_log" />`}

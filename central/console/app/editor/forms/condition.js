@@ -14,7 +14,7 @@ const VARIABLES = {
   "prompt.has_tools": { label: "Offers tools", type: "flag" },
   "request.stream": { label: "Streams", type: "flag" },
   "request.headers": { label: "Header", type: "text", keyed: true },
-  "caller.tenant": { label: "Team", type: "text", names: "tenant" },
+  "caller.tenant": { label: "Tenant", type: "text", names: "tenant" },
   "caller.key": { label: "Key", type: "text", names: "key" },
   "caller.labels": { label: "Label", type: "text", keyed: true },
   "caller.environment": { label: "Environment", type: "text" },

@@ -61,7 +61,7 @@ export function ModelForm() {
       : html`<div class="form-row"><${Setting} at="context" label="Context in tokens" hint="" /><${Setting} at="output_cap" label="Output cap in tokens" hint="" /></div>
           <${Price} />`}
     ${(!(provider || isPlaced) || replicas?.length > 0) && html`<${Servers} example="http://10.0.0.5:8000" />`}
-    <${Setting} at="tenants" label="Only for these teams" hint="" placeholder="All teams" />
+    <${Setting} at="tenants" label="Only for these tenants" hint="" placeholder="All tenants" />
     <${RateLimits} />
     <${More} except=${["name", "upstream_model", "provider", "status", "context", "output_cap", "price", "replicas", "tenants", "limits", "mcp", "passthrough"]} />`;
 }
@@ -84,7 +84,7 @@ export function ProviderForm() {
   return html`<${Setting} at="base_url" label="Address" hint="A new address needs the credential again." />
     <div class="form-row">
       ${hasPlainKey && html`<${Setting} at="credential" hint="It is stored encrypted and never shown again." />`}
-      <${Setting} at="region" hint="The region in which it processes requests. Teams with a data residency need this." placeholder="Not stated" />
+      <${Setting} at="region" hint="The region in which it processes requests. Tenants with a data residency need this." placeholder="Not stated" />
     </div>
     <${Setting} at="limits" label="The account's rate limits" hint="" />
     <${More} except=${["name", "base_url", "credential", "region", "limits"]} />`;

@@ -79,7 +79,7 @@ export function RouteForm() {
       <${Setting} at="guardrails" hint="" placeholder="None" />
       <${Setting} at="cache.ttl_s" label="Cache answers for (seconds)" hint="" placeholder="No cache" required=${false}
         onBlur=${() => object.cache?.ttl_s ?? set("cache", undefined)} />
-      ${object.cache && html`<${Setting} at="cache.scope" label="Share them within" hint="" options=${[{ value: "tenant", label: "One team" }, { value: "key", label: "One key" }, { value: "user", label: "One end user" }]} />`}
+      ${object.cache && html`<${Setting} at="cache.scope" label="Share them within" hint="" options=${[{ value: "tenant", label: "One tenant" }, { value: "key", label: "One key" }, { value: "user", label: "One end user" }]} />`}
     </div>
     <${More} except=${["name", "strategy", "targets", "rules", "guardrails", "cache"]} />`;
 }

@@ -61,7 +61,7 @@ function Use({ account }) {
 const COLUMNS = [
   {
     title: "Budget",
-    cell: (account) => html`<span class="budget-name"><span class="clip">${account.budget}</span><span class="clip muted small">${account.scope.replace(/^tenant /, "team ")}</span></span>`,
+    cell: (account) => html`<span class="budget-name"><span class="clip">${account.budget}</span><span class="clip muted small">${account.scope}</span></span>`,
   },
   { title: "Spent", width: "40%", cell: (account) => html`<${Use} account=${account} />` },
   { title: "Remaining", align: "right", wide: true, cell: (account) => figure(account.unspent, account.unit) },

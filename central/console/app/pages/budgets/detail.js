@@ -62,7 +62,7 @@ function Balance({ account, budget, perMs }) {
         ["Resets", html`<${Reset} account=${account} />${account.until && html` <span class="muted small">${fmt.dateTime(account.until)}</span>`}`],
         ["When it is spent", account.soft ? "Requests are served, and recorded as debt" : "Requests are refused"],
         thresholds && ["Thresholds", thresholds],
-        tenant && ["Team", html`<a href=${href(["tenants", tenant])}>${tenant}</a>`],
+        tenant && ["Tenant", html`<a href=${href(["tenants", tenant])}>${tenant}</a>`],
         filters && ["Usage", html`<a href=${href("spend", { ...filters, ...period, by: "model" })}>Spend by model</a>`],
       ]}
     />`;
@@ -86,7 +86,7 @@ function Budget({ budget, onClose }) {
         ? html`<${ObjectActions} kind="budget" object=${budget} effect="This budget will no longer limit ${account.scope}." onDeleted=${onClose}>
             <${Button} small needs="change_config" onClick=${() => setDialog("limit")}>Change limit<//>${correct(account)}
           <//>`
-        : html`<${Notice}>This budget limits the whole team. Ask an operator to change it.<//>`}
+        : html`<${Notice}>This budget limits the whole tenant. Ask an operator to change it.<//>`}
       <${Holders} account=${account} /><${Age} at=${page.at} staleAfter=${15_000} />
       ${dialog === "limit" && html`<${ChangeLimit} account=${account} onClose=${close} />`}
       ${dialog === "correct" && html`<${Correction} account=${account} onClose=${close} />`}`;

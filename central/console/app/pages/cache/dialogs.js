@@ -7,7 +7,7 @@ import { useForm } from "../tenants/objects.js";
 
 const SUGGESTED = { ttl_s: 300, scope: "tenant" };
 const SCOPES = [
-  { value: "tenant", label: "One team" },
+  { value: "tenant", label: "One tenant" },
   { value: "key", label: "One key" },
   { value: "user", label: "One end user" },
 ];
@@ -49,9 +49,9 @@ export function PurgeDialog({ route, onClose }) {
   const words = command("portolan", "cache", "purge", route && "--route", route, tenant && "--tenant", tenant);
   return html`<${FormDialog} title="Purge the cache" submit="Purge" needs="operate" confirmName=${route ?? tenant ?? "all"} command=${words} onSubmit=${submit} onClose=${onClose}>
     <p>
-      Edges stop serving the stored responses of <strong>${tenant ?? "every team"}</strong> on <strong>${route ?? "every route"}</strong>, and free them within a minute.
+      Edges stop serving the stored responses of <strong>${tenant ?? "every tenant"}</strong> on <strong>${route ?? "every route"}</strong>, and free them within a minute.
     </p>
     <p class="muted">The next requests go upstream at full price. An edge that is cut off from central serves its responses until they expire.</p>
-    ${!route && html`<${Field} label="Only this team" hint="Leave it empty to purge all teams."><${Input} value=${typed} onValue=${setTyped} /><//>`}
+    ${!route && html`<${Field} label="Only this tenant" hint="Leave it empty to purge all tenants."><${Input} value=${typed} onValue=${setTyped} /><//>`}
   <//>`;
 }

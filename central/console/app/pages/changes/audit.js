@@ -75,7 +75,7 @@ function RecordDrawer({ record }) {
     actor.roles.length && ["Roles", actor.roles.join(", ")],
     record.note && ["Why", record.note],
     record.target && ["Object", record.target],
-    record.tenant && ["Team", record.tenant],
+    record.tenant && ["Tenant", record.tenant],
     record.request && ["Request", html`<span class="mono">${record.request}</span>`],
     epoch && ["Version", html`<a href=${href(["changes", epoch])}>${epoch}</a>`],
   ];

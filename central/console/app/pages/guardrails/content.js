@@ -8,7 +8,7 @@ const DEFAULT_RETENTION_S = 604_800;
 
 /** @type {Column<Api.ConfigTenant>[]} */
 const TENANT_COLUMNS = [
-  { title: "Team", cell: ({ name }) => String(name) },
+  { title: "Tenant", cell: ({ name }) => String(name) },
   { title: "Kept in", cell: ({ content_log: log }) => log?.regions.join(", ") },
   { title: "Retention", cell: ({ content_log: log }) => fmt.duration(Number(log?.retention_s ?? DEFAULT_RETENTION_S) * 1000) },
   { title: "Redacted by", wide: true, cell: ({ content_log: log }) => log?.redact?.join(", ") || "Every built-in detector" },
@@ -31,13 +31,13 @@ export function ContentLogs() {
 function Tenants() {
   const { prefix } = route.value.query;
   const source = usePaged("/v1/catalog/tenants", { uses: "content_log", prefix: useDebounced(prefix) });
-  const empty = html`<${Empty} icon="lock" title="No content log">An admin of the gateway turns on “Log prompts and answers” in a team's settings.<//>`;
+  const empty = html`<${Empty} icon="lock" title="No content log">An admin of the gateway turns on “Log prompts and answers” in a tenant's settings.<//>`;
   const rowHref = (/** @type {Api.ConfigTenant} */ { name }) => href("guardrails", { tab: "content", tenant: name });
   return html`<${Filters}>
-      <${SearchBox} label="Find a team" value=${prefix} onValue=${(/** @type {string} */ prefix) => setQuery({ prefix })} />
+      <${SearchBox} label="Find a tenant" value=${prefix} onValue=${(/** @type {string} */ prefix) => setQuery({ prefix })} />
       <span class="grow" /><span class="muted small">The audit log records each read</span>
     <//>
-    <${Table} label="Content logs" columns=${TENANT_COLUMNS} source=${source} rowHref=${rowHref} empty=${prefix ? "No team with a content log matches" : empty} />`;
+    <${Table} label="Content logs" columns=${TENANT_COLUMNS} source=${source} rowHref=${rowHref} empty=${prefix ? "No tenant with a content log matches" : empty} />`;
 }
 
 /** @typedef {{key?: string, request?: string}} LogFilters */
@@ -51,7 +51,7 @@ function Log({ tenant, filters }) {
   const entry = source.rows?.find(({ request }) => request === query.entry);
   const empty = html`<${Empty} icon="search" title="No entries">Only requests that arrive in one of the log's regions are logged, and entries expire.<//>`;
   return html`<${Filters}>
-      <${Chip} label="Team" value=${tenant} onRemove=${() => setQuery({ tenant: undefined, key: undefined, request: undefined, entry: undefined })} />
+      <${Chip} label="Tenant" value=${tenant} onRemove=${() => setQuery({ tenant: undefined, key: undefined, request: undefined, entry: undefined })} />
       <${Search} key="${filters.key} ${filters.request}" filters=${filters} onRepeat=${source.reload} /><span class="grow" />
       ${can("administer") && html`<${Button} icon="trash" needs="administer" onClick=${() => setDeleting(true)}>Delete log<//>`}
     <//>
@@ -108,6 +108,6 @@ function DeleteLog({ tenant, onClose }) {
   };
   const words = command("portolan", "requests", "content", "delete", tenant);
   return html`<${FormDialog} title="Delete the content log of ${tenant}" submit="Delete" needs="administer" confirmName=${tenant} command=${words} onSubmit=${submit} onClose=${onClose}>
-    <p>Every edge deletes all its entries of this team, whatever the filters. There is no backup. New requests are still logged.</p>
+    <p>Every edge deletes all its entries of this tenant, whatever the filters. There is no backup. New requests are still logged.</p>
   <//>`;
 }

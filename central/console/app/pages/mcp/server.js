@@ -54,7 +54,7 @@ function Access({ server: { name } }) {
   const empty = "Nobody may use this server yet.";
   return html`<${Section} title="Allow-lists" actions=${html`<${ApplyTo} what="mcp" name=${name} />`}>
     <${References} label="Allow-lists" uses="mcp:${name}" kinds=${["tenant", "app", "key"]} columns=${columns} empty=${empty} />
-    <p class="muted small">An app or key inherits its team's list, and its own can only narrow that. Residency and the server's own list of teams apply too.</p>
+    <p class="muted small">An app or key inherits its tenant's list, and its own can only narrow that. Residency and the server's own list of tenants apply too.</p>
   <//>`;
 }
 

@@ -17,7 +17,7 @@ export function useSetupSteps() {
   if (spend.total.calls > 0) isSetUp.value = true;
   return [
     { done: models.items.length > 0, title: "Connect a provider", text: "Paste a provider's API key, or the address of your own server. Models and prices are filled in.", action: "Add a provider", href: href("models", { add: "provider" }) },
-    { done: keys.items.length > 0, tenant: keys.items[0]?.tenant, title: "Create a key", text: "Clients use the gateway's keys, never the provider's. A team gets its own key and budget.", action: "Add a team", href: href("tenants", { add: "team" }) },
+    { done: keys.items.length > 0, tenant: keys.items[0]?.tenant, title: "Create a key", text: "Clients use the gateway's keys, never the provider's. A tenant gets its own key and budget.", action: "Add a tenant", href: href("tenants", { add: "tenant" }) },
     { done: false, title: "Send a request", text: "Try a model here, or point any OpenAI or Anthropic client at the gateway.", action: "Open the playground", href: href("playground") },
   ];
 }

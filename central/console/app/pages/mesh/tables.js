@@ -54,7 +54,7 @@ export function FlowTable({ scene: { flows, totals } }) {
   /** @type {Column<Api.LiveFlow>[]} */
   const columns = [
     { title: "Received in", cell: (flow) => flow.from },
-    { title: "Served by", cell: ({ from, to }) => html`${siteName(to)} <span class="muted small">${to === from ? "local" : to === siteName(to) ? "" : "provider"}</span>` },
+    { title: "Served by", cell: ({ from, to }) => html`${siteName(to)} <span class="muted small">${to === from ? "same region" : to === siteName(to) ? "" : "provider"}</span>` },
     { title: "Relative rate", wide: true, width: "30%", cell: (flow) => html`<${Meter} value=${flow.rate / top} label="Relative to the busiest flow" />` },
     { title: "Requests/s", align: "right", cell: (flow) => fmt.rate(flow.rate) },
     { title: "Failures", align: "right", wide: true, cell: (flow) => fmt.percent(failureShare(flow)) },

@@ -30,7 +30,7 @@ const FirstClient = ({ tenant }) => html`<${Section} title="Connect a client"><$
 function Traffic() {
   const midnight = new Date(now.value).setHours(0, 0, 0, 0);
   /** @type {Resource<Api.SpendReport>[]} */
-  const [models, teams] = [useApi("/v1/spend", { ...TODAY, by: "model" }, POLL), useApi("/v1/spend", { ...TODAY, by: "tenant" }, POLL)];
+  const [models, tenants] = [useApi("/v1/spend", { ...TODAY, by: "model" }, POLL), useApi("/v1/spend", { ...TODAY, by: "tenant" }, POLL)];
   // Refused requests cost nothing, so only the search counts them.
   /** @type {Paged<Api.RequestRow, Api.RequestsResponse>} */
   const recent = usePaged("/v1/requests", { from: midnight }, { items: "requests", limit: 6, ...POLL });
@@ -45,7 +45,7 @@ function Traffic() {
         <${RequestTable} compact source=${{ ...recent, next: undefined }} rowHref=${(/** @type {Api.RequestRow} */ row) => href(["requests", row.request], day)} empty="No requests yet today" />
       <//>
       <${Section} title="Budgets" actions=${html`<a href=${href("budgets")}>All budgets</a>`}><${Loaded} source=${budgets} children=${accounts} /><//>
-      <${Top} title="Model" report=${models.data} /><${Top} title="Team" report=${teams.data} />
+      <${Top} title="Model" report=${models.data} /><${Top} title="Tenant" report=${tenants.data} />
     </div>`;
 }
 

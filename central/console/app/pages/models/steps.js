@@ -120,7 +120,7 @@ export function CredentialStep({ draft, update, presets }) {
     <//>
     <${Authentication} ...${{ draft, update, presets, scheme }} />
     ${regions.length !== 1 &&
-    html`<${Field} label="Region" name=${server ? "replicas[0].region" : "providers[0].region"} hint=${server ? "Its edges send requests to the server." : "Where it processes requests. Teams with a residency need this."}>
+    html`<${Field} label="Region" name=${server ? "replicas[0].region" : "providers[0].region"} hint=${server ? "Its edges send requests to the server." : "Where it processes requests. Tenants with a residency need this."}>
       <${Select} required=${server} options=${[{ value: "", label: server ? "Choose a region" : "Not stated" }, ...regions]} ...${bind(draft, "region", update)} />
     <//>`}
   </div>`;

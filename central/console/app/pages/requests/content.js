@@ -1,4 +1,4 @@
-// A request's prompt and answer from its team's content log, or the offer to turn that log on.
+// A request's prompt and answer from its tenant's content log, or the offer to turn that log on.
 import { html, useState } from "../../vendor.js";
 import { isInFiles, patchChange } from "../../editor.js";
 import { wholeContentLog } from "../../editor/forms/caller.js";
@@ -57,7 +57,7 @@ export function RequestContent({ tenant: name, request }) {
   return html`<${Section} title="Prompt and answer" hint=${tenant.content_log && "The audit log records each read"}>
     ${tenant.content_log
       ? html`<${Logged} tenant=${name} request=${request} />`
-      : html`<${Notice} actions=${offer}>This team's prompts are not logged.${can("administer") && !offer && html` To log them, add <code>content_log</code> to it in your files.`}<//>`}
+      : html`<${Notice} actions=${offer}>This tenant's prompts are not logged.${can("administer") && !offer && html` To log them, add <code>content_log</code> to it in your files.`}<//>`}
     ${starting && html`<${StartLogging} tenant=${tenant} onClose=${() => setStarting(false)} />`}
   <//>`;
 }

@@ -71,7 +71,7 @@ function Cost({ response: { request, timeline, receipts } }) {
         hasTokens && ["Input", `${fmt.plural(request.input, "token")}${request.cached_input > 0 ? `, ${fmt.count(request.cached_input)} of them cached` : ""}`],
         hasTokens && ["Output", `${fmt.plural(request.output, "token")}${receipt?.reasoning ? `, ${fmt.count(receipt.reasoning)} of them reasoning` : ""}`],
         hasTokens && ["Price version", price_from == null ? "No price" : price_from > 0 ? `In force since ${fmt.date(price_from)}` : "The initial price"],
-        overhead > 0 && ["Failed attempts", `Up to ${fmt.money(overhead)} at the provider, not charged to the team`],
+        overhead > 0 && ["Failed attempts", `Up to ${fmt.money(overhead)} at the provider, not charged to the tenant`],
         timeline?.downgrade?.length && ["Downgraded by a budget", timeline.downgrade.join(", ").replaceAll("_", " ")],
       ]}
     />

@@ -24,7 +24,7 @@ function BudgetCause({ cause: { needed, said, free }, account }) {
   const covers = BigInt(account.unspent ?? account.remaining) - BigInt(account.reserved ?? 0) >= BigInt(needed);
   /** @param {Api.ConfigBudget} of */
   const remedy = (of) => {
-    if (!isChangeable(of)) return html`<${Notice}>This budget limits the whole team. Ask an operator to raise it.<//>`;
+    if (!isChangeable(of)) return html`<${Notice}>This budget limits the whole tenant. Ask an operator to raise it.<//>`;
     if (isInFiles(of)) return html`<${FilesNotice} kind="budget" object=${of} />`;
     return html`<div><${Button} kind="primary" icon="up" needs="change_config" onClick=${() => setRaising(true)}>Raise the budget<//></div>`;
   };

@@ -9,7 +9,7 @@ const MAX_SUGGESTIONS = 9;
 /** Each field, with its meaning and its fixed values. @type {Record<string, {hint: string, values?: string[]}>} */
 const FIELDS = {
   outcome: { hint: "How it ended", values: ["complete", "failed", "refused", "cut", "caller_gone"] },
-  tenant: { hint: "The caller's team" },
+  tenant: { hint: "The caller's tenant" },
   key: { hint: "The name of the caller's key" },
   model: { hint: "The model" },
   region: { hint: "Where it arrived" },

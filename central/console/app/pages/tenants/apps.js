@@ -12,7 +12,7 @@ export function Apps({ tenant }) {
   /** @type {Column<Api.ConfigApp>[]} */
   const columns = [
     { title: "App", cell: (app) => html`<a href=${href(["tenants", tenant], { tab: "keys", app: app.name })}>${shownName(app)}</a>` },
-    { title: "Environment", wide: true, cell: (app) => app.environment ?? html`<span class="muted">The team's</span>` },
+    { title: "Environment", wide: true, cell: (app) => app.environment ?? html`<span class="muted">The tenant's</span>` },
     { title: "Rate limits", wide: true, cell: (app) => limitsText(app.limits) || html`<span class="muted">None</span>` },
     { title: "", align: "right", cell: (app) => html`<${RowActions} kind="app" object=${app} effect="An app can be deleted once no key or budget refers to it." />` },
   ];

@@ -1,4 +1,4 @@
-// The dialogs that create a key, or a team with its first key and its budget. Each is one change.
+// The dialogs that create a key, or a tenant with its first key and its budget. Each is one change.
 import { html, useMemo, useState } from "../../vendor.js";
 import { DraftTabs, Picker, Setting, isName, namesFor, useDraft, useNewDraft } from "../../editor.js";
 import { CallerSettings, RateLimits } from "../../editor/forms/caller.js";
@@ -54,18 +54,18 @@ function KeyDialog({ noun, draft, form, request, onClose, onDone, children }) {
 }
 
 /** @param {{children: Children}} props */
-const TeamForm = ({ children }) => html`<${FreeName} placeholder="Such as Customer support" />${children}<${CallerSettings} />`;
+const TenantForm = ({ children }) => html`<${FreeName} placeholder="Such as Customer support" />${children}<${CallerSettings} />`;
 
 /** @param {{onClose: () => void}} props */
-export function NewTeam({ onClose }) {
+export function NewTenant({ onClose }) {
   const draft = useNewDraft("tenant", { name: "" }, true);
   const [values, bind] = useForm({ key: "", ...NO_BUDGET });
-  const keyOf = (/** @type {unknown} */ team) => `${String(team || "team").slice(0, 52)}-key`;
-  /** @param {Record<string, any>} team */
+  const keyOf = (/** @type {unknown} */ tenant) => `${String(tenant || "tenant").slice(0, 52)}-key`;
+  /** @param {Record<string, any>} tenant */
   const request = ({ name, ...fields }) => ({ ...namesFor(values.key || keyOf(name)), tenant: name, new_tenant: { fields, budget: budgetOf(values) } });
-  return html`<${KeyDialog} noun="team" form=${TeamForm} ...${{ draft, request, onClose }} onDone=${(/** @type {Api.ApiKeyRow} */ key) => go(["tenants", key.tenant])}>
+  return html`<${KeyDialog} noun="tenant" form=${TenantForm} ...${{ draft, request, onClose }} onDone=${(/** @type {Api.ApiKeyRow} */ key) => go(["tenants", key.tenant])}>
     <${BudgetFields} values=${values} bind=${bind} />
-    <${Field} label="First key" hint="You get its secret in the next step. All the team's keys share the budget."><${Input} placeholder=${keyOf(draft.object.name)} ...${bind("key")} /><//>
+    <${Field} label="First key" hint="You get its secret in the next step. All the tenant's keys share the budget."><${Input} placeholder=${keyOf(draft.object.name)} ...${bind("key")} /><//>
   <//>`;
 }
 
@@ -73,7 +73,7 @@ export function NewTeam({ onClose }) {
 const KeyForm = ({ children }) =>
   html`<${FreeName} placeholder="A person or a service" />${children}
     <div class="form-row">
-      <${Setting} at="models" label="Allowed models" hint="" placeholder="All that the team may use" /><${Setting} at="guardrails" hint="" placeholder="Those of the team" />
+      <${Setting} at="models" label="Allowed models" hint="" placeholder="All that the tenant may use" /><${Setting} at="guardrails" hint="" placeholder="Those of the tenant" />
     </div>
     <${RateLimits} />`;
 
@@ -82,9 +82,9 @@ export function NewKey({ tenant: given, onClose }) {
   const draft = useNewDraft("key", { name: "" }, true);
   const [values, bind] = useForm({ app: "", days: "", ...NO_BUDGET });
   /** @type {Api.ConfigTenant[] | undefined} */
-  const teams = useApi(given ? null : "/v1/catalog/tenants", { limit: 2 }).data?.items;
-  const isFirst = teams?.length === 0 && isOperator();
-  const tenant = given ?? values.tenant ?? (teams?.length === 1 ? String(teams[0].name) : isFirst ? "main" : "");
+  const tenants = useApi(given ? null : "/v1/catalog/tenants", { limit: 2 }).data?.items;
+  const isFirst = tenants?.length === 0 && isOperator();
+  const tenant = given ?? values.tenant ?? (tenants?.length === 1 ? String(tenants[0].name) : isFirst ? "main" : "");
   /** @type {Resource<Api.ConfigAppPage>} */
   const apps = useApi(isName(tenant) ? "/v1/catalog/apps" : null, { tenant, limit: 1000 });
   const names = apps.data?.items.filter((app) => !app.personal_keys).map(({ name }) => String(name)) ?? [];
@@ -93,7 +93,7 @@ export function NewKey({ tenant: given, onClose }) {
   const request = (fields) => ({ tenant, app, new_tenant: isFirst ? {} : undefined, budget: budgetOf(values), expires_in_s: Number(values.days) * DAY_S || undefined, ...fields });
   return html`<${KeyDialog} noun="key" form=${KeyForm} ...${{ draft, request, onClose }}>
     <div class="form-row">
-      <${Field} label="Team" name="tenant"><${Picker} required names=${given ? undefined : "tenant"} disabled=${!!given} ...${bind("tenant")} value=${tenant} /><//>
+      <${Field} label="Tenant" name="tenant"><${Picker} required names=${given ? undefined : "tenant"} disabled=${!!given} ...${bind("tenant")} value=${tenant} /><//>
       ${names.length > 1 && html`<${Field} label="App" name="app"><${Select} options=${names} ...${bind("app")} value=${app} /><//>`}
       <${Field} label="Expires"><${Select} options=${[{ value: "", label: "Never" }, ...LIFETIMES]} ...${bind("days")} /><//>
     </div>

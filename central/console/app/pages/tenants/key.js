@@ -18,7 +18,7 @@ export function KeyState({ row: { state, expires } }) {
   return html`<${Status} tone=${endsSoon ? "warn" : "ok"}>${endsSoon ? `Expires ${fmt.ago(expires)}` : "Active"}<//>`;
 }
 
-/** The key's team, with its app unless that is the default one. @param {Api.ApiKeyRow} row */
+/** The key's tenant, with its app unless that is the default one. @param {Api.ApiKeyRow} row */
 export const ownerOf = ({ tenant, app }) => (app === "default" ? tenant : `${tenant} / ${app}`);
 
 /** Central records a key's use to the minute. @param {Api.ApiKeyRow} row */
@@ -51,7 +51,7 @@ export function KeyFacts({ row }) {
       row.created && ["Created", `${fmt.date(row.created)}${row.created_by ? ` by ${row.created_by}` : ""}`],
       ["Expires", row.expires == null ? "Never" : `${fmt.date(row.expires)}, ${fmt.minute(row.expires)}`],
       row.previous_secret_until && ["Previous secret", `Works until ${fmt.dateTime(row.previous_secret_until)}`],
-      ["Models", row.models?.join(", ") ?? "All that the team may use"],
+      ["Models", row.models?.join(", ") ?? "All that the tenant may use"],
       ["Rate limits", limitsText(row.limits) || "None of its own"],
       labels.length && ["Labels", labels.join(", ")],
     ]}
@@ -70,7 +70,7 @@ function Key({ row, onClose }) {
   /** @param {string} label */
   const action = (label) => html`<${Button} small needs="change_config" onClick=${() => setDialog(label)}>${label}<//>`;
   /** @param {Api.BudgetsResponse} page */
-  const list = (page) => (page.budgets.length ? html`<${BudgetList} accounts=${page.budgets} linked />` : html`<p class="muted">No budget of the key, its app or its team limits it.</p>`);
+  const list = (page) => (page.budgets.length ? html`<${BudgetList} accounts=${page.budgets} linked />` : html`<p class="muted">No budget of the key, its app or its tenant limits it.</p>`);
   const actions = state !== "revoked" && html`<${PauseKey} row=${row} />${!isInFiles(row) && row.app !== "personal-keys" && action("Rotate")}${action("Revoke")}`;
   const effect = "The key stops working, and the budget that was created with it is removed. Its usage stays.";
   return html`<${KeyFacts} row=${row} />

@@ -26,7 +26,7 @@ export function Keys({ tenant }) {
   const columns = [
     { title: "Key", cell: shownName },
     { title: "State", cell: (row) => html`<${KeyState} row=${row} />` },
-    { title: tenant ? "App" : "Team", wide: true, cell: (row) => (tenant ? row.app : ownerOf(row)) },
+    { title: tenant ? "App" : "Tenant", wide: true, cell: (row) => (tenant ? row.app : ownerOf(row)) },
     !key && { title: "Secret", wide: true, cell: (row) => html`<span class="muted ${row.hint ? "mono" : ""}">${row.hint ? `…${row.hint}` : row.owner === "files" && "In files"}</span>` },
     !key && { title: "Own limits", wide: true, cell: (row) => [budgetText(row), limitsText(row.limits)].filter(Boolean).join(", ") || html`<span class="muted">None</span>` },
     !key && { title: "Expires", wide: true, cell: (row) => (row.expires == null ? html`<span class="muted">Never</span>` : fmt.date(row.expires)) },

@@ -24,7 +24,7 @@ export function Members({ tenant }) {
   ];
   const empty = html`<${Empty} icon="tenants" title="No members yet">Add members to let people sign in with a role of their own.<//>`;
   return html`<div class="spread">
-      <span class="muted">${tenant ? "Members see only this team." : "The roles of users, groups, tokens and certificates."}</span>
+      <span class="muted">${tenant ? "Members see only this tenant." : "The roles of users, groups, tokens and certificates."}</span>
       <${NewObject} plain kind="role_binding" title="Add members" initial=${{ tenant, role: tenant ? "member" : "viewer" }} />
     </div>
     <${Table} label="Members" source=${bindings} columns=${columns} rowKey=${(/** @type {Api.ConfigRoleBinding} */ binding) => binding.name} empty=${empty} />`;

@@ -1,4 +1,4 @@
-// The parts that the pages of teams, keys and budgets share.
+// The parts that the pages of tenants, keys and budgets share.
 import { html, useState } from "../../vendor.js";
 import { fmt, loadStyles, useApi } from "../../lib.js";
 import { SelectChip } from "../../ui.js";
@@ -24,7 +24,7 @@ export function TenantChip(props) {
   /** @type {Resource<Api.ConfigTenantPage>} */
   const tenants = useApi("/v1/catalog/tenants", { limit: 200 });
   const options = tenants.data?.items.map(({ name }) => String(name)) ?? [];
-  return (options.length > 1 || !!props.value) && html`<${SelectChip} label="Team" options=${options} ...${props} />`;
+  return (options.length > 1 || !!props.value) && html`<${SelectChip} label="Tenant" options=${options} ...${props} />`;
 }
 
 /** The rate limits, each with its label and its short unit. */

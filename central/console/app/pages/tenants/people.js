@@ -1,4 +1,4 @@
-// A team's personal keys: their terms, and each holder's spend.
+// A tenant's personal keys: their terms, and each holder's spend.
 import { html, useState } from "../../vendor.js";
 import { TagPicker } from "../../editor/picker.js";
 import { api, command, fmt, href, path, useApi, usePaged } from "../../lib.js";
@@ -33,7 +33,7 @@ function TermsForm({ tenant, terms, onClose }) {
     ${issuers.length > 1 && html`<${Field} label="Identity provider"><${Select} options=${issuers} ...${bind("issuer")} value=${issuer} /><//>`}
     <${Checkbox} label="Everyone who can sign in gets a key" value=${everyone} onValue=${setEveryone} />
     ${!everyone && html`<${Field} label="Groups" hint="The groups at your identity provider whose users get keys."><${TagPicker} value=${groups} onValue=${setGroups} /><//>`}
-    <${Field} label="Models"><${TagPicker} names="requestable" placeholder="All of the team" value=${models} onValue=${setModels} /><//>
+    <${Field} label="Models"><${TagPicker} names="requestable" placeholder="All of the tenant" value=${models} onValue=${setModels} /><//>
     <div class="form-row">
       <${Field} label="Budget per person" hint=${terms ? "Leave it empty to keep the limit." : "US dollars per month."}><${Input} ...${amountInput("usd")} required=${!terms} ...${bind("limit")} /><//>
       <${Field} label="Lifetime in days" hint="Each sign-in renews a person's keys."><${Input} required type="number" step="any" min="0" ...${bind("days")} /><//>

@@ -24,7 +24,7 @@ const TABS = [
 /** @param {{tenant: string}} props */
 function Budgets({ tenant }) {
   const budgets = usePaged("/v1/budgets", { tenant }, { items: "budgets", every: 5000 });
-  const empty = html`<${Empty} icon="budgets" title="No budgets yet">Nothing limits what this team spends.<//>`;
+  const empty = html`<${Empty} icon="budgets" title="No budgets yet">Nothing limits what this tenant spends.<//>`;
   return html`<div class="spread"><${BudgetLegend} /><${NewBudget} plain tenant=${tenant} /></div>
     <${BudgetTable} source=${budgets} query=${{ tenant }} empty=${empty} />`;
 }
@@ -46,7 +46,7 @@ export function Tenant({ name }) {
   /** @type {Resource<Api.ConfigTenant>} */
   const tenant = useApi(path`/v1/catalog/tenants/${name}`);
   const [adding, setAdding] = useState(false);
-  const back = (isOperator() || ownTenants().length > 1) && { href: href("tenants"), label: "Teams" };
+  const back = (isOperator() || ownTenants().length > 1) && { href: href("tenants"), label: "Tenants" };
   const residency = tenant.data?.residency?.join(", ");
   const actions = html`<${Button} href=${href("requests", { q: `tenant:${name}` })}>Requests<//>
     <${Button} href=${href("spend", { tenant: name })}>Spend<//>
