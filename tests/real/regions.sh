@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs docs/operate/multi-region.md on machines that are network namespaces, with delay between regions, Unbound, dig and Pebble.
+# Runs docs/operate/multi-region.md and geodns.md on machines that are network namespaces, with delay between regions, Unbound, dig and Pebble.
 # shellcheck source=tests/real/peers/lib.sh
 source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/pebble.sh

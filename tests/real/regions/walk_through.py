@@ -18,7 +18,7 @@ from harness.checks import Verdicts, require, wait_for
 from harness.gateway import PROVIDER_KEY
 from harness.web import Json, is_ok
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/operate/multi-region.md"
+PAGES = Path(__file__).resolve().parents[3] / "docs/operate"
 MAX_COMMANDS = 8
 PRICE = Price(250, 2_000)
 """The list price of gpt-5-mini."""
@@ -44,11 +44,12 @@ def answer_for(region: str, server: str) -> list[str]:
 
 
 class WalkThrough:
-    """The steps, in the order of the page. It begins with the quick start."""
+    """The steps, in the order of the pages. It begins with the quick start."""
 
     def __init__(self, machines: list[Machine], internet: Internet) -> None:
         self.verdicts = Verdicts()
-        self.page = Page(PAGE, self.verdicts)
+        self.page = Page(PAGES / "multi-region.md", self.verdicts)
+        self.dns_page = Page(PAGES / "geodns.md", self.verdicts)
         self.internet = internet
         self.machines = {machine.address: machine for machine in machines}
         self.unused = list(machines)
@@ -76,20 +77,45 @@ class WalkThrough:
         """One name with a certificate, which clients in all regions use from now on."""
         first = self.live["eu"]
         options = f"--acme-directory https://example.com:{CA_PORT}/dir --acme-ca {self.internet.certificate}"
-        printed = self.page.run_next(first, "portolan dns enable", options=options)
+        printed = self.dns_page.run_next(first, "portolan dns enable", options=options)
         eventually("an order fails before the delegation", lambda: first.query("dns status")["certificate"]["error"])
         glue = self.internet.delegate(printed)
         require("the printed records name every machine", glue == self.live_addresses(), glue)
-        self.wait_for_answers()
+        eventually(
+            "each name server answers with its own region",
+            lambda: all(answer_for("eu", server) == [server] for server in self.live_addresses()),
+        )
         for region in PREFIXES:
             self.start_client(region)
         first.environment["CURL_CA_BUNDLE"] = str(self.internet.root)
-        self.page.run_next(first, "portolan dns status")
-        self.page.run_next(first, "curl")
-        typed = self.page.typed
+        self.dns_page.run_next(first, "portolan dns status")
+        self.dns_page.run_next(first, "curl")
+        typed = self.page.typed + self.dns_page.typed
         self.verdicts.check(f"it takes at most {MAX_COMMANDS} commands, with the checks", typed <= MAX_COMMANDS, typed)
+        self.dns_page.run_next(first, "dig")
+
+    def locate_clients(self) -> None:
+        """With a database, every name server knows each client's region."""
+        self.dns_page.run_next(self.live["eu"], "portolan dns enable")
         self.wait_for_clients()
+        self.dns_page.run_next(self.live["eu"], "dig")
         del self.traffic.clients["local"]
+
+    def rehearse_loss(self) -> None:
+        """A region is evacuated, stopped and brought back. No request may fail for it."""
+        first = self.live["eu"]
+        self.page.run_next(first, "portolan regions evacuate")
+        evacuated = self.live.pop("us")
+        self.wait_for_clients()
+        evacuated.process.send_signal(signal.SIGTERM)
+        eventually("the evacuated machine stops", lambda: not evacuated.process.is_running())
+        self.page.run_next(first, "portolan tenants create")
+        self.page.run_next(first, "curl")
+        self.wait_for_clients()
+        self.page.run_next(evacuated, "portolan serve")
+        self.page.run_next(first, "portolan regions resume")
+        self.live["us"] = evacuated
+        self.settle(voters=3)
 
     def replace_first_machine(self) -> None:
         """The machine that created the mesh is lost, with its CA's directory."""
@@ -201,7 +227,7 @@ class WalkThrough:
         return self.live[region]
 
     def any_machine(self) -> Machine:
-        """The oldest live machine."""
+        """The machine that has been in service longest."""
         return next(iter(self.live.values()))
 
     def live_addresses(self) -> list[str]:
@@ -267,7 +293,7 @@ class WalkThrough:
         """Edges serve from the credit that they hold, so only a new budget shows that central grants more."""
         key = KEY.findall(machine.run(f"portolan tenants create team-{len(self.traffic.calls)} --budget 5"))[0]
         with machine.host.entered():
-            eventually("a new team's key works", lambda: is_ok("http://127.0.0.1:8080/v1/models", key))
+            eventually("a new tenant's key works", lambda: is_ok("http://127.0.0.1:8080/v1/models", key))
         call = self.traffic.send("new team", on_loopback(machine.host), key)
         self.verdicts.check("its budget pays for a request", not call.error, call.error)
 
@@ -302,6 +328,8 @@ def main() -> None:
         try:
             walk.grow()
             walk.enable_dns()
+            walk.locate_clients()
+            walk.rehearse_loss()
             walk.replace_first_machine()
             walk.remove_region()
             walk.lose_only_voter()
@@ -311,7 +339,8 @@ def main() -> None:
             walk.check_requests()
         walk.restart_survivor()
         walk.check_money()
-        require("every command of the page was run", not walk.page.remaining, walk.page.remaining)
+        remaining = walk.page.remaining + walk.dns_page.remaining
+        require("every command of the pages was run", not remaining, remaining)
         walk.verdicts.finish()
 
 
