@@ -25,7 +25,9 @@ def start_mesh(command: str) -> Process:
 def run(command: str) -> str:
     """Returns the output of a command that must succeed. Its exports and functions last, as in a terminal."""
     script = f"set -e; touch shell; source ./shell\n{command}\nstatus=$?; (export -p; declare -f) >shell; exit $status"
-    done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False)
+    done = subprocess.run(
+        ["bash", "-c", script], capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False
+    )
     if done.returncode != 0:
         raise SystemExit(f"FAIL `{command}` exited with {done.returncode}:\n{done.stdout}{done.stderr}")
     return done.stdout
