@@ -131,7 +131,7 @@ impl AdminState {
         }
         Ok(tenant.map(|tenant| {
             format!(
-                "! this binds only {id}, and the admins of tenant {tenant} can create other keys; to bind the whole team, \
+                "! this binds only {id}, and the admins of tenant {tenant} can create other keys; to bind them all, \
                  give the tenant a budget, or use `portolan tenants edit {tenant}`\n"
             )
         }))

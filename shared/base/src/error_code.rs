@@ -111,7 +111,7 @@ codes! {
     /// The API key is unknown, malformed, revoked, [paused, expired or replaced](../guides/teams-and-keys.md), or the
     /// [JWT](../guides/teams-and-keys.md) is not valid. For a registering server: its token is unknown or revoked.
     ///
-    /// Check `portolan keys list`, and that the edge has the current epoch in `portolan status`.
+    /// Check `portolan keys list`, and that the edge has the current version in `portolan status`.
     InvalidKey = "invalid_api_key", 401, Caller, No;
     /// The key may not use this model, feature or [address](../guides/teams-and-keys.md), or the upstream refused the
     /// request. For a registering server: its token does not cover the model, the region or the address.

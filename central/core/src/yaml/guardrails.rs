@@ -39,7 +39,7 @@ enum BlockedHistory {
 pub(super) const FIELDS: &[Field] = fields! {
     /// Unique in the mesh. Default: required.
     "name": TEXT;
-    /// The parts of a call that the guardrail checks. Default: both; with `reversible`, `[request]`.
+    /// The parts of a request that the guardrail checks. Default: both; with `reversible`, `[request]`.
     "stages": NonEmptyList(&OneOf(&["request", "response"]));
     /// `observe` only counts. Default: `enforce`.
     "mode": OneOf(&["enforce", "observe"]);

@@ -122,7 +122,7 @@ section! {
     cache_salt: optional(FLAG);
     /// Sends a client's `priority` to the servers instead of the gateway's. Default: false at vLLM and SGLang.
     client_priority: optional(FLAG);
-    /// Latches a replica that has been failing for this long. Default: never.
+    /// Cordons a replica that has been failing for this long. Default: never.
     latch_after_s: optional(POSITIVE);
     /// Alarms that latch the model at a site.
     latch_on: custom(

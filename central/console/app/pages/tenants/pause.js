@@ -9,7 +9,7 @@ export function PauseKey({ row: { name, state }, quiet }) {
   const verb = pauses ? "Pause" : "Resume";
   const action = useAction(() =>
     api.post("/v1/set", { kind: "key", names: [name], fields: [`paused=${pauses}`], note: `${verb} key ${name}` }).then(
-      () => (toast(pauses ? `${name} is paused. Its requests are refused until you resume it. Only the team's own limits and budget bind its other and new keys.` : `${name} works again.`), refresh()),
+      () => (toast(pauses ? `${name} is paused. Its requests are refused until you resume it. Only the tenant's own limits and budget bind its other and new keys.` : `${name} works again.`), refresh()),
       (error) => toast(error.faults?.[0]?.what ?? error.message, "bad"),
     ),
   );
