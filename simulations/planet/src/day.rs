@@ -1,5 +1,5 @@
 //! Simulates many models on few GPUs, with the production code that sizes models, places them and reconciles regions.
-//! `docs/reference/performance.md` describes the method.
+//! `simulations/planet.md` describes the method.
 
 mod controllers;
 mod requests;

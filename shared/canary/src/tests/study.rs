@@ -1,5 +1,11 @@
-//! Simulated rollouts with the real assignment, monitors and judge. `docs/reference/performance.md` describes the workloads and quotes
-//! the figures that `cargo test -p canary -- --ignored --nocapture` prints.
+//! Simulated rollouts with the real assignment, monitors and judge.
+//!
+//! Each rollout has steps of 10, 25 and 50 %, with 10,000 requests each and a look after every 100. Each user uses both edges of
+//! one of two regions. Users differ in latency and cost; 2 % fail twelve times as often as the rest, and 5 % get bad answers sixty
+//! times as often. Both models fail five times as often during an incident in one region in each step.
+//!
+//! The judge's constants were chosen on the first workload, with other seeds. `cargo test -p canary -- --ignored --nocapture`
+//! prints the results.
 
 use std::ops::Range;
 use std::time::Duration;

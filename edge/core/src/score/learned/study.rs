@@ -1,4 +1,8 @@
-//! Compares learned routing with the static score on simulated calls; `docs/reference/performance.md` has the method.
+//! Compares learned routing with the static score on simulated calls.
+//!
+//! The figure is the true score of the chosen models, in percent of the best possible, over four hours. A tenth of the responses
+//! get a rating. In the steady workload, the configuration is exact. In the drifting one, the best model loses quality after an
+//! hour, then triples its cost, and then fails on long prompts. The learner's constants were chosen with these workloads in view.
 
 #![expect(clippy::print_stdout, reason = "the long run prints the table of the docs")]
 
