@@ -4,7 +4,7 @@
 //! get a rating. In the steady workload, the configuration is exact. In the drifting one, the best model loses quality after an
 //! hour, then triples its cost, and then fails on long prompts. The learner's constants were chosen with these workloads in view.
 
-#![expect(clippy::print_stdout, reason = "the long run prints the table of the docs")]
+#![expect(clippy::print_stdout, reason = "the long run prints its results")]
 
 use fastrand::Rng;
 use wire::catalog::{ModelRating, ScoreTerm, ScoreWeights};
