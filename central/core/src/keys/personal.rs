@@ -158,7 +158,7 @@ pub(crate) fn shorten_lifetimes(next: &mut Catalog, current: &IndexedCatalog, no
                 && let Some(person) = key.person().filter(|person| person.lapses > lapses).cloned()
             {
                 key.edit_lifecycle(|lifecycle| {
-                    lifecycle.person.0 = Some(Arc::new(Person { lapses, ..person }))
+                    lifecycle.person.0 = Some(Arc::new(Person { lapses, ..person }));
                 });
             }
         }
