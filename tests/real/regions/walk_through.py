@@ -85,6 +85,10 @@ class WalkThrough:
             "each name server answers with its own region",
             lambda: all(answer_for("eu", server) == [server] for server in self.live_addresses()),
         )
+        eventually(
+            "every name server knows every region",
+            lambda: all(dig(server, f"{region}.{API}") for server in self.live_addresses() for region in PREFIXES),
+        )
         for region in PREFIXES:
             self.start_client(region)
         first.environment["CURL_CA_BUNDLE"] = str(self.internet.root)
