@@ -152,7 +152,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: 'A model is latched at {{ $labels.site }}'
+          summary: 'A model is cordoned at {{ $labels.site }}'
           runbook: docs/operate/monitoring.md#portolanmodellatched
       - alert: PortolanRolloutAborted
         expr: sum(increase(portolan_rollout_aborts_total[15m])) > 0
