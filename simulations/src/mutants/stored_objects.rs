@@ -33,6 +33,7 @@ enum Story {
     Retention,
     Background,
     Restart,
+    EarlyStop,
     Damage,
     LostResults,
 }
@@ -48,6 +49,7 @@ pub(super) fn play_all(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
         Story::Retention,
         Story::Background,
         Story::Restart,
+        Story::EarlyStop,
         Story::Damage,
         Story::LostEdges(Vendor::Google),
         Story::LostResults,
@@ -79,6 +81,7 @@ async fn perform(world: World, story: Story) -> StepResult<Vec<Violation>> {
         Story::Erasure => Box::pin(erasure(&mut drill)).await,
         Story::Background => Box::pin(background::play(&mut drill)).await,
         Story::Restart => Box::pin(background::restart(&mut drill)).await,
+        Story::EarlyStop => Box::pin(background::stop_early(&mut drill)).await,
         Story::Damage => Box::pin(damage(&mut drill)).await,
         Story::LostResults => Box::pin(lost_results(&mut drill)).await,
         Story::Retention => Box::pin(retention(&mut drill)).await,
@@ -291,6 +294,11 @@ async fn retention(drill: &mut Drill) -> StepResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_background_response_outlives_an_edge_that_has_just_started() {
+        assert_eq!(play(Story::EarlyStop, 0, None), []);
+    }
 
     #[test]
     fn stopping_edges_hand_their_objects_over() {

@@ -127,6 +127,7 @@ impl Suspension {
         let fields = self.fields.clone();
         let state = Resumption { model, at_provider, response, locator: self.locator_number + 2, fields };
         let suspended = SuspendedResponse { id, request, state };
+        node.masking_keys.wait_for_delivery(host).await;
         let body = sealed::encrypt(node, &tenant, codec::encode_state(&suspended).ok()?)?;
         let name = format!("{}@{:016x}{REQUEST_SUFFIX}", host.wall().as_millis(), host.random_u64());
         let written =

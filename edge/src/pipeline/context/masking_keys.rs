@@ -2,9 +2,14 @@
 //! edge, and that an edge keeps with its credentials.
 
 use std::fmt;
+use std::time::Duration;
 
 use base::TenantId;
+use runtime::Host;
 use tokio::sync::watch;
+
+/// The secrets arrive shortly after the first configuration that needs them.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The mesh's secrets, newest first.
 #[derive(Default)]
@@ -15,9 +20,14 @@ impl MaskingKeys {
         self.0.send_replace(secrets.map(|secret| blake3::hash(secret.as_bytes()).into()).collect());
     }
 
-    /// Waits until there is a secret.
-    pub(crate) async fn installed(&self) {
-        drop(self.0.subscribe().wait_for(|secrets| !secrets.is_empty()).await);
+    /// Waits until there is a secret, for at most [`DELIVERY_TIMEOUT`].
+    pub(crate) async fn wait_for_delivery(&self, host: &Host) {
+        let delivery = async { drop(self.0.subscribe().wait_for(|secrets| !secrets.is_empty()).await) };
+        let _delivered_or_late = host.timeout(DELIVERY_TIMEOUT, Box::pin(delivery)).await;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
     }
 
     /// A tenant's keys, newest first. There is an older one after a rotation.

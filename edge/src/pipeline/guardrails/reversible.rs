@@ -4,7 +4,6 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::Code;
 use bytes::Bytes;
@@ -25,8 +24,6 @@ use crate::rejection::{HandlerResult, Rejection};
 use crate::snapshot::guardrails::CompiledGuardrail;
 
 const KEY_PURPOSE: &str = "portolan placeholders 1";
-/// An edge may get the first reversible guardrail just before the secrets.
-const KEY_TIMEOUT: Duration = Duration::from_secs(2);
 const TOO_MANY_VALUES: ContentError =
     ContentError::Uninspectable("it has more than 100,000 distinct values to mask reversibly");
 
@@ -52,8 +49,7 @@ impl CallPolicy {
         let first = self.at(Request).find(|one| one.options().reversible);
         let (Some(first), BodyKind::Request(_)) = (first, kind) else { return Ok(None) };
         let node = &self.services.node;
-        let _installed_or_late =
-            node.host.timeout(KEY_TIMEOUT, Box::pin(node.masking_keys.installed())).await;
+        node.masking_keys.wait_for_delivery(&node.host).await;
         let Some(key) =
             node.masking_keys.derive(KEY_PURPOSE, &self.caller.principal().tenant_id).first().copied()
         else {

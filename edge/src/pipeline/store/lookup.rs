@@ -249,6 +249,10 @@ impl<'a> Lookup<'a> {
     fn add(&mut self, record: Arc<StoreRecord>) {
         let Some(record) = super::sealed::open(&self.store.node, &self.caller.principal().tenant_id, record)
         else {
+            // A new edge is about to get its keys, so the client should retry.
+            if self.store.node.masking_keys.is_empty() {
+                self.failure = Some(LookupError::Unreachable);
+            }
             return;
         };
         for id in &record.ids {

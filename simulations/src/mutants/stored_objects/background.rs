@@ -104,6 +104,28 @@ pub(super) async fn restart(drill: &mut Drill) -> StepResult {
     require_counts(drill, &started, (1, 1, 0)).await
 }
 
+/// A new edge stops right after its first request, when central may not have sent it the mesh's secrets yet.
+pub(super) async fn stop_early(drill: &mut Drill) -> StepResult {
+    let [new, other, ..] = EDGES;
+    let started = add_models(drill).await?;
+    drill.start(&[other], BUCKET).await?;
+    drill.launch(new, BUCKET).await?;
+    let request = json!({"model": "hosted", "input": (LONG + 10).to_string(), "background": true});
+    let deadline = drill.world.now() + Duration::from_secs(10);
+    let id = loop {
+        match drill.post(new, "/v1/responses", &request).await.and_then(|response| id_of(&response)) {
+            Err(_not_ready) if drill.world.now() < deadline => {}
+            id => break id?,
+        }
+        drill.world.sleep(Duration::from_millis(10)).await;
+    };
+    drill.mesh.stop(new);
+    drill.running.remove(new);
+    drill.sleep(LONG + 30).await;
+    require_status(drill, &format!("/v1/responses/{id}"), "completed").await?;
+    require_counts(drill, &started, (1, 1, 0)).await
+}
+
 /// Each call costs one nano-dollar.
 async fn add_models(drill: &Drill) -> StepResult<Started> {
     let started = Started::default();
