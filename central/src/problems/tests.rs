@@ -31,6 +31,18 @@ fn a_problem_opens_after_it_has_lasted_and_closes_after_it_has_been_absent() {
 }
 
 #[test]
+fn a_machines_problem_keeps_its_subject_while_that_node_reconnects() {
+    let both = [finding("member"), finding("edge").critical_if(true)]
+        .map(|one| Finding { shared_as: Some("machine".to_owned()), ..one });
+    let mut member = Member::default();
+    assert_eq!(subjects(&member.run(20, &both)), ["edge"]);
+    assert_eq!(subjects(&member.run(8, &both[..1])), ["edge"]);
+    assert_eq!(subjects(&member.run(8, &both[..1])), ["member"]);
+    assert_eq!(subjects(&member.run(1, &both)), ["edge"]);
+    assert_eq!(member.events.len(), 1);
+}
+
+#[test]
 fn a_fault_that_keeps_returning_stays_open() {
     let mut member = Member::default();
     for _relapse in 0..20 {

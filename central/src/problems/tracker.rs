@@ -41,6 +41,8 @@ pub(super) struct ProblemTracker {
 #[derive(Debug)]
 struct TrackedFinding {
     finding: Finding,
+    /// The time at which `finding` was last replaced.
+    described: Mono,
     is_open: bool,
     /// Since when the finding has lasted without an open cause.
     pending_since: Mono,
@@ -64,7 +66,7 @@ impl ProblemTracker {
     /// `recorded` are the problems that are open in the log. A follower lists them until the leader closes them.
     pub(super) fn update(
         &mut self,
-        findings: Vec<Finding>,
+        mut findings: Vec<Finding>,
         recorded: &[AttentionItem],
         role: MemberRole,
         (now, at): (Mono, WallMs),
@@ -81,6 +83,8 @@ impl ProblemTracker {
         for one in self.tracked.values_mut() {
             one.ended.get_or_insert(at);
         }
+        // Of two findings with one identity, the more urgent speaks for both.
+        findings.sort_by_key(|one| (one.item.severity, one.open_after));
         for finding in findings {
             self.observe(finding, now, at);
         }
@@ -105,16 +109,16 @@ impl ProblemTracker {
             finding.item.since = at;
         }
         let one = self.entry(&finding, now);
+        // A node that reconnects is missing for a moment, which must not lower the severity of its machine's problem.
+        let is_outranked = finding.item.subject != one.finding.item.subject
+            && finding.item.severity > one.finding.item.severity
+            && now.since(one.described) <= one.close_after;
         if one.seen.is_some() && one.ended.is_none() {
-            // Of two findings with one identity, the more urgent speaks for both.
-            let urgency = |of: &Finding| (of.item.severity, of.open_after);
-            let mut other = one.finding.clone();
-            if urgency(&other) <= urgency(&finding) {
-                std::mem::swap(&mut other, &mut finding);
-            }
-            finding = finding.explains(other.explains);
+            one.finding.explains.extend(finding.explains);
+        } else if !is_outranked {
+            one.finding = finding.since(one.finding.item.since);
+            one.described = now;
         }
-        one.finding = finding.since(one.finding.item.since);
         (one.seen, one.ended) = (Some(now), None);
     }
 
@@ -139,6 +143,7 @@ impl ProblemTracker {
         let earlier = self.closed.get(&finding.item.id);
         self.tracked.entry(finding.item.id.clone()).or_insert_with(|| TrackedFinding {
             finding: finding.clone(),
+            described: now,
             is_open: false,
             pending_since: now,
             seen: None,
