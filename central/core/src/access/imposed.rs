@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::{Name, SharedMap, TenantName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use wire::catalog::{AdminRole, BudgetScope, Catalog, CatalogObject, Key, ObjectId, Owner};
+use wire::catalog::{AdminRole, BudgetScope, Catalog, CatalogObject, Key, ObjectId, Owner, PERSONAL_APP};
 
 use super::Denial;
 use super::narrowing::narrowed;
@@ -144,7 +144,12 @@ impl ImposedRestrictions {
                 .is_some_and(|names| names.iter().any(is_limit))
         });
         let budgeted = current.budgets_from(Some(tenant), "", "").filter_map(|budget| {
-            let BudgetScope::App(_tenant, app) = &budget.scope else { return None };
+            let app = match &budget.scope {
+                BudgetScope::App(_tenant, app) => app,
+                // The budget of personal keys says nothing about the tenant's services.
+                BudgetScope::EachUser(_tenant, Some(app)) if app.as_str() != PERSONAL_APP => app,
+                _other => return None,
+            };
             self.0.contains_key(&ObjectId::Budget(budget.name.clone())).then_some(app)
         });
         limited.chain(budgeted).cloned().collect_set()

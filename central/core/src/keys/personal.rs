@@ -67,8 +67,9 @@ pub fn find<'a>(catalog: &'a Catalog, tenant: &TenantName, name: &str) -> Vec<&'
     let later = catalog.keys.iter_from(NAME_PREFIX).map(|(_name, key)| key);
     let keys = later.take_while(|key| key.name.as_str().starts_with(NAME_PREFIX));
     let is_named = |person: &&Person| {
-        person.subject == name
-            || person.name.iter().chain(&person.email).any(|own| own.eq_ignore_ascii_case(name))
+        // A chosen name must not stand for another's address.
+        let readable = person.name.iter().filter(|_own| person.email.is_none() || !name.contains('@'));
+        person.subject == name || readable.chain(&person.email).any(|own| own.eq_ignore_ascii_case(name))
     };
     let mut found: Vec<_> =
         keys.filter(|key| key.tenant == *tenant).filter_map(Key::person).filter(is_named).collect();

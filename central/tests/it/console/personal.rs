@@ -302,11 +302,12 @@ async fn a_tenants_admin_adds_no_app_while_an_operator_restricts_one() {
     team.operator("/v1/set", set("app", "first", "limits=null")).await;
     team.lead("POST /v1/apply", app("second"), 200).await;
 
-    let budget =
-        "budgets: [{name: cap, tenant: acme, app: first, unit: usd, window: day, limit: 1, owner: api}]";
-    apply(&team.world, budget).await;
-    team.lead("POST /v1/apply", app("third"), 403).await;
-    team.lead("POST /v1/set", set("key", "own", "app=second"), 403).await;
+    let budget = "name: cap, tenant: acme, app: first, unit: usd, window: day, limit: 1, owner: api";
+    for each in ["", ", each: user"] {
+        apply(&team.world, &format!("budgets: [{{{budget}{each}}}]")).await;
+        team.lead("POST /v1/apply", app("third"), 403).await;
+        team.lead("POST /v1/set", set("key", "own", "app=second"), 403).await;
+    }
     team.world.stop().await;
 }
 
