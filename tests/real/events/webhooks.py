@@ -1,7 +1,8 @@
-"""Causes every type of event in a real mesh, and verifies each request with the library of Standard Webhooks."""
+"""Causes every type of event but problems, and verifies each request with the library of Standard Webhooks."""
 
 import base64
 import hashlib
+import json
 import os
 import sys
 import threading
@@ -16,6 +17,16 @@ from harness.mesh import request
 from harness.web import Request, Response, Server
 
 SECRETS = ["whsec_" + base64.b64encode(os.urandom(32)).decode() for _ in range(2)]
+# Problems open at times of their own, which would upset the counts of queued events. incidents.sh checks them.
+TYPES = [
+    "budget.threshold",
+    "budget.user_threshold",
+    "key.suspended",
+    "latch.set",
+    "region.lost",
+    "region.recovered",
+    "rollout.aborted",
+]
 events: list[Any] = []
 messages: list[str] = []
 is_down = threading.Event()
@@ -70,6 +81,7 @@ def check(mesh: Cluster, url: str) -> None:
     members.restart_members(
         mesh,
         f'[[webhooks]]\nname = "signed"\nurl = "{url}/signed"\nsecret_file = "{mesh.home}/secret"\n'
+        f"events = {json.dumps(TYPES)}\n"
         f'[[webhooks]]\nname = "chat"\nurl_file = "{mesh.home}/url"\nformat = "slack"\nevents = ["latch.set"]',
     )
     mesh.operate("webhooks", "test", "signed")
@@ -98,7 +110,7 @@ def check(mesh: Cluster, url: str) -> None:
     wait_for("the recovery", lambda: received("region.recovered"))
 
     expected = ["test", "key.suspended", "rollout.aborted", "budget.threshold", "latch.set", "region.lost"]
-    types = [event["type"] for event in events if not event["type"].startswith("problem.")]
+    types = [event["type"] for event in events]
     assert types == [*expected, "region.recovered"], events
     assert len(messages) == 1 and "demo-small at eu" in messages[0], messages
     assert not any(secret in mesh.logs() for secret in [*SECRETS, "private-path"])
