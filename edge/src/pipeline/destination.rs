@@ -155,11 +155,11 @@ impl Sender<'_> {
     }
 
     /// The only provider that may get the client's own credential. A request does not say whose credential it has, so
-    /// this must not depend on health, budgets or a strategy.
+    /// this must not depend on health, budgets or a strategy, and is never a fallback's.
     pub(crate) fn client_provider(&self) -> Option<&Name> {
         let routes =
             self.caller.find_route(self.name).into_iter().chain(self.call.and_then(ParsedCall::rule_route));
-        routes.flat_map(|route| route.candidates()).find_map(|model| model.client_provider.as_ref())
+        routes.filter_map(|route| route.candidates().next()).find_map(|model| model.client_provider.as_ref())
     }
 
     /// Tests the lists and the rule that a model in this role must be within.

@@ -42,12 +42,12 @@ impl CallerKind {
     }
 
     pub(super) fn outcome(self, policy: Policy, entry: Entry, path: Path) -> Outcome {
-        use Path::{Canary, LastResort, Moderation, Shadow, Substitute};
+        use Path::{Canary, Downgrade, Failover, LastResort, Moderation, Shadow, Substitute};
         if self != Self::OwnCredential {
             return policy.outcome(entry, path);
         }
-        // The credential goes only to a target of the requested name, and is never stored.
-        if matches!(path, Substitute | LastResort | Canary | Shadow | Moderation)
+        // The credential goes only to the first target of the requested name, and is never stored.
+        if matches!(path, Failover | Downgrade | Substitute | LastResort | Canary | Shadow | Moderation)
             || matches!(entry, Entry::Batch | Entry::Background)
         {
             return Outcome::Withheld;
