@@ -85,7 +85,7 @@ test("a lost majority is one problem, and commands name no leader", async (t) =>
   const ui = await open(t);
   ui.allowStatus(503);
   await ui.settle();
-  for (const { pid } of mesh.info.nodes.filter(({ role }) => role === "central").slice(1)) {
+  for (const { pid } of mesh.info.nodes.filter((node) => node.role === "central" && node.console !== mesh.url)) {
     t.after(() => process.kill(pid, "SIGCONT"));
     process.kill(pid, "SIGSTOP");
   }

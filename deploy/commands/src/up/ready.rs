@@ -49,7 +49,8 @@ pub(super) async fn wait(
             })
             .await;
         }
-        Ok(console_link(host, &admin).await)
+        // A new client asks the first member, whose console keeps running while the demo freezes another region.
+        Ok(console_link(host, &AdminClient::new(host, &nodes, &credentials)?).await)
     };
     host.timeout(READY_TIMEOUT, ready).await.unwrap_or_else(|_elapsed| {
         let message = format!("the mesh did not become ready within {} s", READY_TIMEOUT.as_secs());
