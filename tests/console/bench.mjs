@@ -1,8 +1,10 @@
 // Fills a mesh with keys and receipts, then measures the console's first paint, its lists, and what 20 open consoles cost requests:
 // bench.mjs [KEYS RECEIPTS]. The receipts come from real requests, so the default million takes several minutes.
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import http from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
+import { Worker } from "node:worker_threads";
 import { Tab, launchBrowser } from "./browser.mjs";
 import { figure } from "./figures.mjs";
 import { Mesh, until } from "./mesh.mjs";
@@ -14,8 +16,7 @@ const ACTIVE_KEYS = Math.ceil(KEYS / 10);
 const [FIRST_PAINT_MS, LIST_MS] = [1000, 300];
 /** The p99 latency with open consoles may exceed that without them by this factor, plus a millisecond, for noise. */
 const P99_FACTOR = 1.25;
-/** The searches that the open consoles follow. */
-const TAILS = ["", "tenant:tenant-0", "outcome:failed"];
+const ROUNDS = 7;
 const PAGES = [
   "#/mesh",
   "#/problems",
@@ -119,25 +120,22 @@ async function p99(edge) {
   return quantile(times, 0.99);
 }
 
-/** The requests of an open console with the live tail on. Twenty browsers on this machine would measure their own CPU. */
-async function imitateConsole(mesh, cookie, index, signal) {
-  const read = (route) => fetch(mesh.url + route, { headers: { cookie }, signal }).then((response) => (response.ok ? response.arrayBuffer() : Promise.reject(new Error(`${route}: ${response.status}`))));
-  const tail = async () => {
-    await pause((index * 2000) / CONSOLES);
-    for (;;) await read(`v1/requests?q=${TAILS[index % TAILS.length]}&from=15m&live=true&limit=50`).then(() => pause(2000, null, { signal }));
-  };
-  await Promise.all([read("v1/live/events"), tail()]).catch((error) => signal.aborted || check("an open console is served", false, error.message));
-}
+/** The seconds of CPU that the hypervisor has given to other machines. */
+const stolenSeconds = () => Number(readFileSync("/proc/stat", "utf8").split(/ +/)[8]) / 100;
 
 async function measureInterference(mesh, edge, cookie) {
   const [quiet, watched] = [[], []];
-  for (let round = 0; round < 3; round++) {
-    quiet.push(await p99(edge));
-    const stop = new AbortController();
-    const consoles = range(CONSOLES, (index) => imitateConsole(mesh, cookie, index, stop.signal));
-    watched.push(await p99(edge).finally(() => stop.abort()));
-    await Promise.all(consoles);
+  const consoles = new Worker(new URL("./open-consoles.mjs", import.meta.url), { workerData: { url: mesh.url, cookie } });
+  consoles.on("error", (error) => check("an open console is served", false, error.message)).unref();
+  for (let round = 0; round < ROUNDS; round++) {
+    for (const [count, results] of [[0, quiet], [CONSOLES, watched]]) {
+      const stolen = stolenSeconds();
+      consoles.postMessage(count);
+      results.push(await p99(edge));
+      console.log(`${count} consoles: p99 ${results.at(-1).toFixed(1)} ms, CPU steal ${(stolenSeconds() - stolen).toFixed(1)} s`);
+    }
   }
+  await consoles.terminate();
   const [before, after] = [quantile(quiet, 0.5), quantile(watched, 0.5)];
   const note = `${after.toFixed(1)} ms with them, ${before.toFixed(1)} ms without`;
   figure(`p99 with ${CONSOLES} open consoles, less 1 ms, to p99 without`, (after - 1) / before, "x", "<=", P99_FACTOR, note);

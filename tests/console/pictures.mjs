@@ -53,7 +53,7 @@ try {
   await save("failover", "light", "#/mesh", async (page) => {
     mesh.signalRegion("us", "SIGSTOP");
     await page.locator('[data-region="us"].bad').waitFor();
-    await pause(12_000);
+    await page.getByText("No problems").first().waitFor({ state: "hidden", timeout: 60_000 });
   }).finally(() => mesh.signalRegion("us", "SIGCONT"));
 } finally {
   await browser?.close();

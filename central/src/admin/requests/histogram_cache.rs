@@ -88,19 +88,21 @@ impl HistogramCache {
     /// The search's histogram. The caller that must refresh it gets an empty one, and the old one if it can be extended.
     fn get(&self, search: &ReceiptSearch, now: WallMs) -> (Arc<OnceCell<Histogram>>, Option<Histogram>) {
         let mut entries = self.0.lock();
-        entries.retain(|entry| distance(entry.searched_at, now) < REFRESH_AFTER + RECEIPTS_TIMEOUT);
+        entries.retain(|entry| distance(entry.searched_at, now) < RECOUNT_AFTER);
+        let is_outdated = |entry: &CachedHistogram| {
+            entry.is_for(search, now) && distance(entry.searched_at, now) >= REFRESH_AFTER + RECEIPTS_TIMEOUT
+        };
+        let outdated = entries.iter().position(is_outdated).and_then(|index| entries.remove(index));
         let Some(entry) = entries.iter_mut().find(|entry| entry.is_for(search, now)) else {
             let histogram = Arc::default();
             insert(&mut entries, search.clone(), now, Arc::clone(&histogram));
-            return (histogram, None);
+            // A live view goes on where it was left. A past range can only have gained delayed receipts.
+            let resumed = outdated.filter(|_old| search.to == now);
+            return (histogram, resumed.and_then(|old| old.extendable(search, now)));
         };
         if distance(entry.searched_at, now) >= REFRESH_AFTER && !entry.is_refreshing {
             entry.is_refreshing = true;
-            let previous = entry.histogram.get().filter(|old| {
-                distance(old.recounted_at, now) < RECOUNT_AFTER
-                    && (search.from..=search.to).contains(&old.settled_until)
-            });
-            return (Arc::default(), previous.cloned());
+            return (Arc::default(), entry.extendable(search, now));
         }
         (Arc::clone(&entry.histogram), None)
     }
@@ -150,6 +152,13 @@ fn insert(
 }
 
 impl CachedHistogram {
+    /// The histogram, if a count of the newest intervals can bring it up to date.
+    fn extendable(&self, search: &ReceiptSearch, now: WallMs) -> Option<Histogram> {
+        let old = self.histogram.get()?;
+        let is_recent = distance(old.recounted_at, now) < RECOUNT_AFTER;
+        (is_recent && (search.from..=search.to).contains(&old.settled_until)).then(|| old.clone())
+    }
+
     /// Whether the searches differ only in their page. Each end of the range must have the same time or the same age.
     fn is_for(&self, search: &ReceiptSearch, now: WallMs) -> bool {
         let ReceiptSearch { terms, tenants, from, to, bucket_ms, before: _, limit: _, skips_counts: _ } =
@@ -226,7 +235,8 @@ mod tests {
             }
             counts
         };
-        for second in (100..=420).step_by(10) {
+        // The view is closed for half a minute.
+        for second in (100..=200).step_by(10).chain((230..=420).step_by(10)) {
             let mut read_s = 0;
             let store = |search: ReceiptSearch| {
                 read_s += if search.skips_counts { 0 } else { search.to.since(search.from).as_secs() };
@@ -237,7 +247,12 @@ mod tests {
             };
             let found = cache.search(last_minute(second), at(second), store).now_or_never().unwrap().unwrap();
             assert_eq!(found.counts, count(&last_minute(second), second));
-            assert_eq!(read_s, if second % 300 == 100 { 60 } else { 20 }, "at {second}");
+            let expected_s = match second {
+                100 | 400 => 60,
+                230 => 40,
+                _ => 20,
+            };
+            assert_eq!(read_s, expected_s, "at {second}");
         }
     }
 
