@@ -49,7 +49,7 @@ pub use mapped::{template_overhead_bytes, write_fields};
 pub use passthrough::PassthroughRequest;
 pub use priced_fields::{DestinationModel, PricedFields};
 
-pub use overrides::{apply_overrides, apply_overrides_around_history};
+pub use overrides::{apply_overrides, apply_overrides_around_history, indexed_history};
 pub use response_repair::ResponseRepair;
 pub use table::support_table;
 pub use target::{ResponseFindings, UpstreamApi, UpstreamStreamMeter, UpstreamStreamReader};

@@ -2,7 +2,7 @@
 //! pass byte for byte.
 
 use bytes::Bytes;
-use json::{Cursor, RawObject};
+use json::{Cursor, IndexedJson, RawObject};
 use memchr::memmem;
 use serde_json::value::RawValue;
 use wire::catalog::RequestOverrides;
@@ -25,10 +25,25 @@ pub fn apply_overrides(body: &Bytes, overrides: &RequestOverrides) -> Bytes {
     }
 }
 
+/// The history of a body that is already indexed, as a slice of its buffer.
+#[must_use]
+pub fn indexed_history(json: &IndexedJson) -> Option<Bytes> {
+    if json.index_bytes() == 0 {
+        return None;
+    }
+    let history = HISTORY_FIELDS.into_iter().find_map(|name| json.get(name))?;
+    Some(json.body().slice(history.span()))
+}
+
 /// As [`apply_overrides`] for a large body in `parts`, without copying its history. Returns the bytes before the
 /// history, the history, and the bytes after it; `None` unless it lies within one part and stays as it is.
+/// The history is not read either if it is the memory of `indexed`, which is from [`indexed_history`].
 #[must_use]
-pub fn apply_overrides_around_history(parts: &[Bytes], overrides: &RequestOverrides) -> Option<[Bytes; 3]> {
+pub fn apply_overrides_around_history(
+    parts: &[Bytes],
+    indexed: Option<&Bytes>,
+    overrides: &RequestOverrides,
+) -> Option<[Bytes; 3]> {
     let largest = parts.iter().enumerate().max_by_key(|(_index, part)| part.len());
     let (index, part) = largest.filter(|(_index, part)| part.len() >= MIN_SPLIT_BYTES)?;
     let is_replaced =
@@ -36,7 +51,11 @@ pub fn apply_overrides_around_history(parts: &[Bytes], overrides: &RequestOverri
     HISTORY_FIELDS.into_iter().filter(|name| !is_replaced(name)).find_map(|name| {
         let key = format!("\"{name}\":");
         let rest = part.get(memmem::find(part, key.as_bytes())? + key.len()..)?.trim_ascii_start();
-        let (history, after) = rest.split_at(Cursor::new(rest).skip_value()?.end);
+        let len = match indexed.filter(|indexed| std::ptr::eq(indexed.as_ptr(), rest.as_ptr())) {
+            Some(indexed) => indexed.len(),
+            None => Cursor::new(rest).skip_value()?.end,
+        };
+        let (history, after) = rest.split_at_checked(len)?;
         // The other fields are edited around an empty list, whose place also proves that the key was at the top level.
         let mut others: Vec<u8> = parts.get(..index)?.concat();
         others.extend_from_slice(part.get(..part.len() - rest.len())?);
@@ -93,7 +112,7 @@ mod tests {
         ] {
             let middle = Bytes::from(members.replace("LONG", &json::quoted(&"x".repeat(MIN_SPLIT_BYTES))));
             let parts = [Bytes::from(r#"{"model":"m","#), middle, Bytes::from(r#","max_tokens":1}"#)];
-            let split = apply_overrides_around_history(&parts, &overrides);
+            let split = apply_overrides_around_history(&parts, None, &overrides);
             assert_eq!(split.is_some(), is_split, "{members}");
             if let Some(split) = split {
                 assert!(
@@ -102,6 +121,32 @@ mod tests {
                 );
                 assert!(parts[1].as_ptr_range().contains(&split[1].as_ptr()), "{members}");
             }
+        }
+    }
+
+    #[test]
+    fn an_indexed_history_gives_the_same_result_as_a_scan() {
+        let overrides = RequestOverrides { cap_field: Some("most".into()), ..RequestOverrides::default() };
+        for (members, is_split) in [
+            (r#""messages": [LONG] "#, true),
+            (r#""messages":[1],"input":LONG"#, true),
+            (r#""a":{"messages":[1]},"messages":[LONG]"#, false),
+            (r#""messages":[LONG],"messages":[1]"#, false),
+        ] {
+            let long = members.replace("LONG", &json::quoted(&"x".repeat(MIN_SPLIT_BYTES)));
+            let body = IndexedJson::from(format!(r#"{{{long},"max_tokens":1}}"#));
+            assert!(indexed_history(&body).is_none() && body.root().is_some());
+            let history = indexed_history(&body).unwrap();
+            let mut start = body.into_body();
+            let whole = [start.clone()];
+            let split = apply_overrides_around_history(&whole, Some(&history), &overrides);
+            assert_eq!(split.is_some(), is_split, "{members}");
+            assert!(split == apply_overrides_around_history(&whole, None, &overrides), "{members}");
+
+            let end = start.split_off(MIN_SPLIT_BYTES);
+            let edited = [start, Bytes::from("y"), end];
+            let split = apply_overrides_around_history(&edited, Some(&history), &overrides);
+            assert!(split == apply_overrides_around_history(&edited, None, &overrides), "{members}");
         }
     }
 

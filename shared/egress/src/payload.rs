@@ -46,6 +46,8 @@ enum PayloadKind {
 struct Parts {
     all: Vec<Bytes>,
     joined: OnceLock<Bytes>,
+    /// A slice of one buffer, from [`dialect::indexed_history`].
+    history: Option<Bytes>,
 }
 
 impl Payload {
@@ -64,13 +66,29 @@ impl Payload {
         let size = parts.iter().map(Self::size).sum();
         match parts.iter().map(Self::parts).collect::<Option<Vec<_>>>().map(|buffers| buffers.concat()) {
             Some(all) if size <= MAX_JOINED_BYTES => Bytes::from(all.concat()).into(),
-            Some(all) => {
-                Self { size, kind: PayloadKind::Parts(Arc::new(Parts { all, joined: OnceLock::new() })) }
-            }
+            Some(all) => Self::from_buffers(all, None),
             None => {
                 Self::stored(size, move || stream::iter(parts.clone()).flat_map(|part| part.chunks()).boxed())
             }
         }
+    }
+
+    /// A large body in several buffers. A chat request's `history` saves an upstream's overrides a pass over it.
+    #[must_use]
+    pub fn from_buffers(all: Vec<Bytes>, history: Option<Bytes>) -> Self {
+        let size = all.iter().map(|buffer| buffer.len() as u64).sum();
+        // A slice of any other buffer would keep that alive.
+        let history =
+            history.filter(|slice| all.iter().any(|buffer| buffer.as_ptr_range().contains(&slice.as_ptr())));
+        let joined =
+            if let [whole] = all.as_slice() { OnceLock::from(whole.clone()) } else { OnceLock::new() };
+        Self { size, kind: PayloadKind::Parts(Arc::new(Parts { all, joined, history })) }
+    }
+
+    /// The history that was given to [`Self::from_buffers`].
+    #[must_use]
+    pub fn history(&self) -> Option<&Bytes> {
+        if let PayloadKind::Parts(parts) = &self.kind { parts.history.as_ref() } else { None }
     }
 
     /// Encodes the payload as base64 while it is read.

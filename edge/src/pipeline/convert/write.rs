@@ -153,10 +153,10 @@ impl ParsedCall {
         let body = json.body();
         let mut edits = self.with_patch(self.priced().tier_edits(body, to, losses), json, target)?;
         AccountTag::add_removals(json, &mut edits);
-        Ok(if edits.is_empty() || body.len() <= MAX_COPIED_BYTES {
+        Ok(if body.len() <= MAX_COPIED_BYTES {
             edits.apply_or_clone(body).into()
         } else {
-            Payload::concat(edits.into_pieces(body))
+            Payload::from_buffers(edits.into_pieces(body), dialect::indexed_history(json))
         })
     }
 
@@ -501,6 +501,7 @@ mod tests {
             let is_copy = |piece: &&Bytes| !call.client_body().as_ptr_range().contains(&piece.as_ptr());
             let copied: usize = written.body.parts().unwrap().iter().filter(is_copy).map(Bytes::len).sum();
             assert!(copied < 100, "{api:?}: {copied} bytes were copied");
+            assert!(written.body.history().unwrap().len() > text.len(), "{api:?}");
             assert!(call.foreign.as_deref().unwrap().parsed_chat().is_none(), "{api:?}");
         }
     }

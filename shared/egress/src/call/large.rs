@@ -39,20 +39,20 @@ impl<F: FnOnce() -> Option<Box<Usage>>> Drop for UsageGuard<'_, F> {
 }
 
 impl UpstreamAttempt<'_> {
-    /// Applies the operator's `overrides` to a body in `parts`, with as little copying as its layout allows.
+    /// Applies the operator's `overrides` to a `body` in memory, with as little copying as its layout allows.
     pub(super) async fn override_parts(
         &self,
-        parts: &[Bytes],
+        body: &Payload,
         overrides: &RequestOverrides,
     ) -> Result<Payload, ExchangeError> {
         if !is_large(self.body) {
-            return Ok(with_overrides(parts, overrides));
+            return Ok(with_overrides(body, overrides));
         }
-        let parts = parts.to_vec();
+        let body = body.clone();
         let overrides = overrides.clone();
         self.shared
             .host
-            .compute_for_request(move || with_overrides(&parts, &overrides))
+            .compute_for_request(move || with_overrides(&body, &overrides))
             .await
             .map_err(interrupted)
     }
@@ -121,8 +121,9 @@ impl UpstreamAttempt<'_> {
     }
 }
 
-fn with_overrides(parts: &[Bytes], overrides: &RequestOverrides) -> Payload {
-    match (dialect::apply_overrides_around_history(parts, overrides), parts) {
+fn with_overrides(body: &Payload, overrides: &RequestOverrides) -> Payload {
+    let parts = body.parts().unwrap_or_default();
+    match (dialect::apply_overrides_around_history(parts, body.history(), overrides), parts) {
         (Some(split), _) => Payload::concat(split),
         (None, [whole]) => dialect::apply_overrides(whole, overrides).into(),
         (None, _) => dialect::apply_overrides(&Bytes::from(parts.concat()), overrides).into(),

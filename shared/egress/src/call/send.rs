@@ -148,10 +148,10 @@ impl UpstreamAttempt<'_> {
             payload = Box::pin(self.buffer_body()).await?.into();
         }
         if let Some(overrides) = &overrides {
-            payload = self.override_parts(payload.parts().unwrap_or_default(), overrides).await?;
+            payload = self.override_parts(&payload, overrides).await?;
         }
         if let Some(selection) = &selection {
-            payload = self.override_parts(payload.parts().unwrap_or_default(), selection).await?;
+            payload = self.override_parts(&payload, selection).await?;
         }
         if !is_read {
             return Ok(payload);
