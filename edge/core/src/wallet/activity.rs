@@ -135,6 +135,9 @@ impl Wallet {
             if let Some(state) = self.budgets.get_mut(&id) {
                 self.activity.wake(id, state);
                 state.renew(now);
+                if id.user() == 0 {
+                    state.check_removal();
+                }
             }
         }
         MAX_WAKES_PER_TICK

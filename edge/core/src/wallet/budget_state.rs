@@ -31,10 +31,12 @@ const HEADROOM_CALLS: (u64, u64) = (4, 1);
 pub(super) struct BudgetState {
     /// `None` once the budget is removed from the configuration.
     terms: Option<BudgetTerms>,
+    /// Central has dropped the removed budget, so its ID and its leases cannot return.
+    pub(super) is_dropped: bool,
     open: Option<(WindowId, LeaseAccount)>,
     /// The fast path's entry for the open account.
     entry: Option<FastPathEntry>,
-    /// Boxed, because a map has space for eleven values, and a removed budget keeps one until the incarnation ends.
+    /// Boxed, because a map has space for eleven values, and a removed budget keeps one until central drops it.
     closing: BTreeMap<WindowId, Box<LeaseAccount>>,
     /// The newest window that central closed.
     closed: Option<WindowId>,
@@ -126,6 +128,7 @@ impl BudgetState {
             rolling.end_period();
         }
         self.terms = terms.cloned();
+        self.is_dropped = false;
         let Some(terms) = terms else { return self.close_open() };
         // A balance for a different limit is obsolete, and even an idle budget must request a new one.
         self.balance = self.balance.filter(|balance| balance.limit == terms.limit);
@@ -425,6 +428,8 @@ impl BudgetState {
         }
         self.uncovered = Amount::ZERO;
         self.spent_since_reply = Amount::ZERO;
+        // Central acknowledges all row numbers of a current incarnation only for a budget that the ledger lacks.
+        self.is_dropped = self.terms.is_none() && row.acked_sequence == u64::MAX;
         let open = row.state == WindowState::Open;
         if self.account(row.window).is_none() {
             self.add_window(row, open);

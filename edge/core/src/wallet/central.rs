@@ -186,7 +186,7 @@ impl Wallet {
         while rows.len() < MAX_REPORT_ROWS
             && let Some(budget) = self.activity.next_to_report()
         {
-            // Only end-user accounts are evicted, so other budgets number their rows from zero.
+            // Only end-user accounts return after an eviction, so other budgets number their rows from zero.
             let number = if budget.user() == 0 { 0 } else { first };
             if let Some(state) = self.budgets.get_mut(&budget) {
                 state.rows((budget, number), (now, self.latency.mean), &mut rows);

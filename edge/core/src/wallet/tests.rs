@@ -4,6 +4,7 @@ mod efficiency;
 mod expiry;
 mod invariants;
 pub(super) mod loom;
+mod removal;
 mod replies;
 mod scale;
 mod transfers;

@@ -91,7 +91,7 @@ impl Wallet {
                 *self.users.by_budget.entry(account.budget()).or_default() += 1;
             }
             self.activity.add(account);
-            // Only end-user accounts are evicted, so other budgets number their rows from zero.
+            // Only end-user accounts return after an eviction, so other budgets number their rows from zero.
             let mut state = BudgetState::numbered(if is_user { self.users.first_row_number } else { 0 });
             state.configure(self.settings.get(account));
             Box::new(state)
@@ -100,16 +100,24 @@ impl Wallet {
         state
     }
 
-    /// Evicts an end user's account if nothing would be lost. Returns whether it did.
+    /// Evicts an end user's account, or a budget that central has dropped, if nothing would be lost. Returns whether it did.
+    ///
+    /// A budget that is only removed keeps its counters: it may return, and grants and transfers then add to them.
     pub(super) fn try_evict(&mut self, account: BudgetId, now: Mono) -> bool {
-        let evictable =
-            |state: &BudgetState| (self.attached || state.open().is_none()) && state.is_evictable(now);
-        if account.user() == 0 || !self.budgets.get(&account).is_some_and(|state| evictable(state)) {
+        let evictable = |state: &BudgetState| {
+            (account.user() != 0 || state.is_dropped)
+                && (self.attached || state.open().is_none())
+                && state.is_evictable(now)
+        };
+        if !self.budgets.get(&account).is_some_and(|state| evictable(state)) {
             return false;
         }
         let Some(mut state) = self.budgets.remove(&account) else { return false };
         state.remove_entry(account, &self.fast);
         self.activity.remove(account);
+        if account.user() == 0 {
+            return true;
+        }
         if let Some(((window, _account), current)) =
             state.open().zip(self.current).filter(|_| self.idle.has_siblings())
         {

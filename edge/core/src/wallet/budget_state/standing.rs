@@ -16,6 +16,8 @@ use crate::wallet::journal::{AccountMark, JournalRecord};
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A renewal that central does not answer for this long is given up; the next call requests credit as usual.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval of the checks whether central has dropped a removed budget, which it does after an hour at the earliest.
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(65 * 60);
 /// A budget has no idle credit once lost edges have reserved its limit divided by this.
 const MAX_RESERVED_DIVISOR: u64 = 20;
 
@@ -45,6 +47,14 @@ impl BudgetState {
     pub(in crate::wallet) fn renew(&mut self, now: Mono) {
         self.renewing = Some(now);
         self.report_again();
+    }
+
+    /// Schedules a row without demand for a removed budget. The reply shows whether central has dropped the budget.
+    pub(in crate::wallet) fn check_removal(&mut self) {
+        if self.terms.is_none() && self.closing.values().all(|account| account.settled) {
+            self.target = Amount::ZERO;
+            self.unacked = self.unacked.or(Some(self.numbers.1));
+        }
     }
 
     /// Recalls all credit if it does not outlive `outage`, until central's next reply. Returns whether any was free.
@@ -96,11 +106,11 @@ impl BudgetState {
             && self.open().is_none_or(|(_window, account)| account.is_reported())
     }
 
-    /// When a dormant budget must next report: when its standing credit expires or its window ends.
+    /// When a dormant budget must next report: when its standing credit expires, its window ends or its removal is checked.
     pub(in crate::wallet) fn next_timer(&self, now: Mono, wall: Option<(Mono, WallMs)>) -> Option<Mono> {
+        let Some(terms) = &self.terms else { return Some(now + REMOVAL_CHECK_INTERVAL) };
         let (window, _account) =
             self.open().filter(|_open| self.unspent().max(self.idle_credit) > Amount::ZERO)?;
-        let terms = self.terms.as_ref()?;
         let expiry = self.demand.last_call().map(|last| last + terms.retention());
         let expiry = expiry.filter(|expiry| *expiry > now).unwrap_or_else(|| now + terms.retention());
         let Some((end, (read, wall))) = terms.window_end(window).zip(wall) else { return Some(expiry) };
