@@ -115,7 +115,8 @@ struct BudgetAccounts {
     /// Whether the budget was removed from the configuration. It then grants nothing, but still settles its leases and
     /// retains its spending.
     removed: bool,
-    accounts: BTreeMap<AccountSlot, LedgerAccount>,
+    /// Boxed, because a map has space for eleven values, and most budgets have one account.
+    accounts: BTreeMap<AccountSlot, Box<LedgerAccount>>,
     versions: base::Since<3, versions::BudgetVersions>,
     removal: base::Since<3, compaction::BudgetRemoval>,
 }
@@ -277,7 +278,7 @@ impl Ledger {
     }
 
     fn account(&mut self, budget: BudgetId, window: WindowId) -> Option<&mut LedgerAccount> {
-        self.accounts_of(budget)?.accounts.get_mut(&(budget.user(), window))
+        self.accounts_of(budget)?.accounts.get_mut(&(budget.user(), window)).map(Box::as_mut)
     }
 
     /// Closes an incarnation if its final report has arrived and all its receipts are applied.
@@ -343,7 +344,7 @@ impl BudgetAccounts {
     /// Evicts a user's account of an ended window once it is fully settled.
     fn evict_if_settled(&mut self, now: WallMs, (user, window): AccountSlot) {
         let over = user != 0 && self.open_window(now) != Some(window) && !self.versions.is_counted(now);
-        if over && self.accounts.get(&(user, window)).is_some_and(LedgerAccount::is_settled) {
+        if over && self.accounts.get(&(user, window)).is_some_and(|account| account.is_settled()) {
             self.accounts.remove(&(user, window));
         }
     }

@@ -110,7 +110,7 @@ impl Ledger {
             let window =
                 if window == WindowId::OPEN { budget_accounts.budget.window_at(charged_at) } else { window };
             let Some(spent) =
-                budget_accounts.accounts.get(&(account.user(), window)).map(super::LedgerAccount::spent)
+                budget_accounts.accounts.get(&(account.user(), window)).map(|found| found.spent())
             else {
                 continue;
             };

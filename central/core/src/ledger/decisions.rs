@@ -268,7 +268,7 @@ impl BudgetAccounts {
         let open = self.budget.window_at(now);
         let window = window.unwrap_or(open);
         let fresh = LedgerAccount::default();
-        let spent = self.accounts.get(&(user, window)).unwrap_or(&fresh).spent();
+        let spent = self.accounts.get(&(user, window)).map_or(&fresh, Box::as_ref).spent();
         if window != open && !self.accounts.contains_key(&(user, window)) {
             return Err(DecisionError::NoWindow);
         }

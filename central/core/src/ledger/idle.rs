@@ -58,7 +58,7 @@ impl BudgetAccounts {
     pub(super) fn read(&self, (user, window): AccountSlot) -> Option<Cow<'_, LedgerAccount>> {
         let idle =
             || self.idle_accounts(user).find(|found| found.0 == window).map(|found| Cow::Owned(found.1));
-        self.accounts.get(&(user, window)).map(Cow::Borrowed).or_else(idle)
+        self.accounts.get(&(user, window)).map(|account| Cow::Borrowed(&**account)).or_else(idle)
     }
 
     /// Restores a user's compacted accounts.
@@ -74,7 +74,7 @@ impl BudgetAccounts {
                 idle.spent -= u128::from(found.spent.0);
                 idle.totals.granted -= u128::from(found.reserved.0);
                 idle.totals.unsettled -= u128::from(found.reserved.0);
-                restored.push(((user, slot.1), found.account()));
+                restored.push(((user, slot.1), Box::new(found.account())));
             }
         }
         self.accounts.extend(restored);

@@ -326,7 +326,7 @@ impl BudgetAccounts {
 
     fn sums(&self, slot: AccountSlot, edges: &BTreeMap<Name, EdgeIncarnations>) -> AccountSums {
         let nothing = LedgerAccount::default();
-        let account = self.accounts.get(&slot).unwrap_or(&nothing);
+        let account = self.accounts.get(&slot).map_or(&nothing, Box::as_ref);
         let live = account.holders.iter().filter(|(holder_id, _holder)| is_live(holder_id, edges));
         let unspent: u128 = live.map(|(_holding, holder)| u128::from(holder.unspent().0)).sum();
         // Credit of earlier versions is on its way back.

@@ -135,7 +135,7 @@ impl Ledger {
             budget_accounts
                 .accounts
                 .range((from, Bound::Unbounded))
-                .map(move |(slot, account)| ((*id, *slot), budget_accounts, account))
+                .map(move |(slot, account)| ((*id, *slot), budget_accounts, &**account))
         })
     }
 }
