@@ -1,10 +1,13 @@
 #!/usr/bin/env python3
-"""Loads a mesh lightly for two hours, and measures how fast each node's memory grows in the last third.
+"""Loads a mesh lightly for three hours, and measures how fast each node's memory grows in the last third.
 
     tests/bench/soak.py target/release/portolan --samples soak.csv
 
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
 through central. Some clients leave early, or send an unknown key or model. The machine may be busy with other work.
+
+The default load is sized to fill the caches within two hours. No load shortens that much: end users and deleted budgets
+stay for an hour, and hourly windows must end once after that.
 """
 
 import argparse
@@ -41,8 +44,6 @@ REGIONS = ("eu", "us")
 TURNS = 8
 ROUND_S = 20
 """The clients of a round start together, which takes far less CPU than a steady trickle."""
-EDGE_SETTINGS = "[record]\nrecent_bytes = 1048576"
-"""At this load, the default of 32 MiB would take hours to fill."""
 MAX_MB_PER_HOUR = 0.5
 SLACK = {"threads": 8, "files": 20, "tasks": 30, "series": 20}
 """The most that a count may rise from the second third of the run to the last."""
@@ -97,6 +98,14 @@ async def respond(request: Request, responder: Responder) -> None:
     responder.end_stream()
 
 
+def hourly_keys(numbers: range) -> Json:
+    """Keys with hourly budgets. A deleted budget's spending is kept until its window ends, in case the name returns."""
+    objects = catalog.keys(SIZE, numbers)
+    for budget in objects["budgets"]:
+        budget["window"] = "hour"
+    return objects
+
+
 class Traffic:
     """The clients, and the operator who replaces their keys."""
 
@@ -109,15 +118,15 @@ class Traffic:
     def replace_key(self) -> None:
         """Adds a key with a budget, and deletes the oldest."""
         oldest = f"key-{self._keys.start}"
-        self._mesh.apply(catalog.keys(SIZE, range(self._keys.stop, self._keys.stop + 1)))
+        self._mesh.apply(hourly_keys(range(self._keys.stop, self._keys.stop + 1)))
         self._keys = range(self._keys.start + 1, self._keys.stop + 1)
         self._mesh.operate("delete", "budget", oldest, "--yes")
         self._mesh.operate("delete", "key", oldest, "--yes")
 
     async def run_round(self, conversations: int) -> None:
-        """Runs the conversations at once, with a misbehaving client for every fourth."""
+        """Runs the conversations at once, with a misbehaving client for each: failures have caches of their own."""
         clients = [self._converse() for _ in range(conversations)]
-        await asyncio.gather(*clients, *(self._misbehave() for _ in clients[::4]))
+        await asyncio.gather(*clients, *(self._misbehave() for _ in clients))
 
     async def _converse(self) -> None:
         """Sends the turns of a new end user. One conversation in ten starts with a document of 40 KB."""
@@ -221,7 +230,7 @@ def judge(samples: list[Sample], verdicts: Verdicts) -> None:
 
 def configure(mesh: Mesh, url: str) -> None:
     """Applies a self-hosted model in one region, a provider's model, and a budget for each end user of one tenant."""
-    objects = {**catalog.tenants(SIZE), **catalog.keys(SIZE, range(SIZE.keys))}
+    objects = {**catalog.tenants(SIZE), **hourly_keys(range(SIZE.keys))}
     # Central remembers each end user's spending until the window ends.
     each_user = {"name": "users", "tenant": "tenant-0", "each": "user", "unit": "usd", "window": "hour", "limit": 5}
     objects["budgets"].append(each_user)
@@ -230,7 +239,7 @@ def configure(mesh: Mesh, url: str) -> None:
     objects["models"] = [own, catalog.priced_model("hosted", provider="vendor")]
     mesh.apply(objects)
     for region in REGIONS:
-        edge = mesh.add_edge(region, EDGE_SETTINGS)
+        edge = mesh.add_edge(region)
         for model in ("own", "hosted"):
             wait_for(f"{model} at {edge.name}", functools.partial(is_served, edge, model))
 
@@ -250,8 +259,8 @@ def main() -> None:
     """Runs the soak."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
-    parser.add_argument("--minutes", type=float, default=125)
-    parser.add_argument("--conversations", type=int, default=16, help="in each round; more fill the caches sooner")
+    parser.add_argument("--minutes", type=float, default=180)
+    parser.add_argument("--conversations", type=int, default=56, help="in each round; more fill the caches sooner")
     parser.add_argument("--replicated", action="store_true", help="three central nodes, instead of one `serve`")
     parser.add_argument("--samples", type=argparse.FileType("w"), default=os.devnull, help="a CSV file to write")
     options = parser.parse_args()
