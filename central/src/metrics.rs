@@ -15,7 +15,9 @@ use http::{HeaderMap, StatusCode};
 use mesh::PeerLinks;
 use prometheus_client::metrics::counter::Counter;
 use runtime::{Host, Lock, StopToken};
-use telemetry::metrics::{BudgetLevels, CentralMetrics, KeyLevels, KeyMetrics, MetricsExporter, PlanMetrics};
+use telemetry::metrics::{
+    BudgetLevels, CentralMetrics, KeyLevels, KeyMetrics, MetricsExporter, PlanMetrics, SeriesExpiry,
+};
 use tokio::sync::watch;
 use wire::ledger::CreditGrants;
 
@@ -179,8 +181,14 @@ impl NodeMetrics {
     /// Samples the log, the links, the ledger and the usage store until `stop`.
     pub(crate) async fn watch(self: Arc<Self>, host: Host, sources: MetricSources, stop: StopToken) {
         let mut skipped = 0;
+        let mut expiry = SeriesExpiry::default();
         while !stop.is_requested() {
             self.sample(&host, &sources);
+            expiry.update(
+                &sources.consensus.read(|state| state.catalog().clone()),
+                self.exposition(),
+                host.now(),
+            );
             skipped += 1;
             if skipped > sources.consensus.read(|state| state.catalog().budgets.len()) / BUDGETS_PER_SAMPLE {
                 self.sample_budgets(&sources.consensus).await;

@@ -422,7 +422,7 @@ async fn apply_snapshots(
     let mut mcp_lists = CatalogRefreshers::default();
     while !stop.is_requested() {
         let snapshot = edge.snapshots.load();
-        edge.reporter.metrics.configure(snapshot.catalog());
+        edge.reporter.metrics.configure(snapshot.catalog(), edge.node.host.now());
         let now = (snapshot.serving_stamp(), plan.borrow_and_update().notice.latches.clone());
         if last.as_ref() != Some(&now) {
             let (_, latches) = last.insert(now);

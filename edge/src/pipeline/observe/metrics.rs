@@ -10,7 +10,9 @@ use edge_core::deviation::DeviationTracker;
 use edge_core::plan::UpstreamPath;
 use egress::CallError;
 use runtime::Lock;
-use telemetry::metrics::{AttemptPath, EdgeMetrics, ModelMetrics, ProviderMetrics, TenantMetrics};
+use telemetry::metrics::{
+    AttemptPath, EdgeMetrics, ModelMetrics, ProviderMetrics, SeriesExpiry, TenantMetrics,
+};
 use wire::catalog::{Catalog, Operation};
 use wire::ledger::{Outcome, Receipt};
 
@@ -28,6 +30,7 @@ pub(crate) struct CallMetrics {
     models: HandleCache<(Option<ModelName>, Operation), ModelMetrics>,
     tenants: HandleCache<TenantName, TenantMetrics>,
     providers: HandleCache<Name, ProviderMetrics>,
+    expiry: Lock<SeriesExpiry>,
     /// The budgets that have gauges.
     budgets: Lock<BTreeSet<Name>>,
     /// Deviation of the input estimates from billed input, per configured model.
@@ -62,16 +65,29 @@ impl CallMetrics {
             models: HandleCache(ArcSwap::default()),
             tenants: HandleCache(ArcSwap::default()),
             providers: HandleCache(ArcSwap::default()),
+            expiry: Lock::default(),
             budgets: Lock::default(),
             deviations: Lock::default(),
         }
     }
 
     /// Updates the names that may become labels.
-    pub(crate) fn configure(&self, catalog: &Catalog) {
+    pub(crate) fn configure(&self, catalog: &Catalog, now: Mono) {
         let old = self.catalog.swap(Arc::new(catalog.clone()));
         if old.models != catalog.models {
             self.deviations.lock().retain(|name, _| catalog.models.contains_key(name));
+        }
+        self.expire_series(now);
+    }
+
+    /// Removes the series of deleted objects. Other objects get new handles to their series at the next use.
+    fn expire_series(&self, now: Mono) {
+        let mut expiry = self.expiry.lock();
+        if expiry.update(&self.catalog.load(), self.edge.exporter(), now) {
+            self.models.0.store(Arc::default());
+            self.tenants.0.store(Arc::default());
+            self.providers.0.store(Arc::default());
+            self.edge.guardrails.drop_expired();
         }
     }
 
@@ -121,6 +137,7 @@ impl CallMetrics {
 
     /// Updates the gauges that are computed at scrape time.
     pub(crate) fn update_gauges(&self, node: &NodeContext, admission: &Admission) {
+        self.expire_series(node.host.now());
         let (calls, streams) = admission.limiter.lock().in_progress();
         self.edge.in_flight.set(i64::from(calls));
         self.edge.streams.set(i64::from(streams));
@@ -267,10 +284,39 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_series_of_deleted_objects_end_after_an_hour_unless_the_names_return() {
+        let counters = CallMetrics::new(EdgeMetrics::new());
+        let full = fixtures::catalog();
+        let empty = Catalog::default();
+        let configure = |catalog: &Catalog, minute: u64| {
+            counters.configure(catalog, Mono::ZERO + std::time::Duration::from_secs(60 * minute));
+        };
+        let call = || {
+            counters.record_unattempted("tiny".parse().ok().as_ref(), Operation::Chat, Outcome::Failed, None);
+            counters.tenant(full.tenants.keys().next().unwrap()).unwrap().record_refusal(Outcome::Failed);
+        };
+        let shown = || {
+            let page = counters.edge.exporter().render(None).unwrap().text;
+            ["model=", "tenant="].map(|label| page.contains(label))
+        };
+        configure(&full, 0);
+        call();
+        for (catalog, minute) in [(&empty, 1), (&full, 2), (&full, 70), (&empty, 80), (&empty, 139)] {
+            configure(catalog, minute);
+            assert_eq!(shown(), [true; 2], "minute {minute}");
+        }
+        configure(&empty, 140);
+        assert_eq!(shown(), [false; 2]);
+        configure(&full, 141);
+        call();
+        assert_eq!(shown(), [true; 2]);
+    }
+
+    #[test]
     fn a_series_appears_with_its_first_use_and_made_up_names_become_no_label() {
         let counters = CallMetrics::new(EdgeMetrics::new());
         let page = || counters.edge.exporter().render(None).unwrap().text;
-        counters.configure(&fixtures::catalog());
+        counters.configure(&fixtures::catalog(), Mono::ZERO);
         assert!(!page().contains("model=") && !page().contains("tenant="), "{}", page());
         for asked in ["tiny", "tiny", "made-up"] {
             counters.record_unattempted(asked.parse().ok().as_ref(), Operation::Chat, Outcome::Failed, None);

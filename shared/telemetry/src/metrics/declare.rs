@@ -1,9 +1,14 @@
 //! The macro that declares a group of metrics, and the types behind it.
 
 use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
 
-use prometheus_client::metrics::family;
+use base::SharedMap;
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Metric, Registry};
+use runtime::Lock;
 
 /// Declares a struct of metric handles, with its `Default` and its registration. The order of the fields is that of the
 /// exposition. A field has one of these forms:
@@ -61,7 +66,7 @@ macro_rules! metrics {
         $registry.add($name, $help, &[], &$metric)
     };
     (@register $registry:ident, $family:expr, [$($label:ident)+] $name:expr, $help:expr) => {
-        $registry.add($name, $help, $family.labels, &$family.series)
+        $registry.add_family($name, $help, &$family)
     };
 }
 pub(super) use metrics;
@@ -84,9 +89,26 @@ pub struct MetricDescriptor {
 pub(super) struct MetricRegistry {
     pub(super) metrics: Registry,
     pub(super) descriptors: Vec<MetricDescriptor>,
+    pub(super) families: Vec<Box<dyn AnyFamily>>,
+}
+
+/// A [`Family`] of any metric type and number of labels.
+pub(super) trait AnyFamily: fmt::Debug + Send + Sync {
+    /// Removes the series that have a label whose name and value match.
+    fn remove_matching(&self, matches: &dyn Fn(&str, &str) -> bool);
 }
 
 impl MetricRegistry {
+    pub(super) fn add_family<M: Metric + TypedMetric + Clone, const N: usize>(
+        &mut self,
+        name: &'static str,
+        help: &'static str,
+        family: &Family<M, N>,
+    ) {
+        self.add(name, help, family.labels, family);
+        self.families.push(Box::new(family.clone()));
+    }
+
     pub(super) fn add(
         &mut self,
         name: &'static str,
@@ -105,13 +127,15 @@ type LabelSet<const N: usize> = [(&'static str, Cow<'static, str>); N];
 /// The series of a metric with `N` labels. Methods take the labels' values in the declared order. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Family<M, const N: usize> {
-    pub(super) labels: &'static [&'static str; N],
-    pub(super) series: family::Family<LabelSet<N>, M>,
+    labels: &'static [&'static str; N],
+    constructor: fn() -> M,
+    /// The library's family cannot list its series. Scans read a clone, so they delay no call.
+    series: Arc<Lock<SharedMap<LabelSet<N>, M>>>,
 }
 
 impl<M: Clone, const N: usize> Family<M, N> {
     pub(super) fn new(labels: &'static [&'static str; N], constructor: fn() -> M) -> Self {
-        Self { labels, series: family::Family::new_with_constructor(constructor) }
+        Self { labels, constructor, series: Arc::default() }
     }
 
     /// The handle of a series, which is created at its first use.
@@ -121,24 +145,58 @@ impl<M: Clone, const N: usize> Family<M, N> {
 
     /// As [`Self::with`], without copying the values.
     pub(super) fn with_static(&self, values: [impl Into<Cow<'static, str>>; N]) -> M {
-        self.series.get_or_create_owned(&self.label_set(values))
+        let labels = self.label_set(values);
+        let mut series = self.series.lock();
+        if let Some(metric) = series.get(&labels) {
+            return metric.clone();
+        }
+        let metric = (self.constructor)();
+        series.insert(labels, metric.clone());
+        metric
     }
 
     /// The handle of a series, if it exists.
     pub(super) fn get(&self, values: [&str; N]) -> Option<M> {
-        self.series.get(&self.label_set(values.map(str::to_owned))).as_deref().cloned()
+        self.series.lock().get(&self.label_set(values.map(str::to_owned))).cloned()
     }
 
     pub(super) fn remove(&self, values: [&str; N]) {
-        self.series.remove(&self.label_set(values.map(str::to_owned)));
+        self.series.lock().remove(&self.label_set(values.map(str::to_owned)));
     }
 
     pub(super) fn clear(&self) {
-        self.series.clear();
+        self.series.lock().clear();
     }
 
     fn label_set(&self, values: [impl Into<Cow<'static, str>>; N]) -> LabelSet<N> {
         let mut labels = self.labels.iter().copied();
         values.map(|value| (labels.next().unwrap_or_default(), value.into()))
+    }
+}
+
+impl<M: Metric + Clone, const N: usize> AnyFamily for Family<M, N> {
+    fn remove_matching(&self, matches: &dyn Fn(&str, &str) -> bool) {
+        let series = self.series.lock().clone();
+        for labels in series.keys().filter(|labels| labels.iter().any(|(name, value)| matches(name, value))) {
+            self.series.lock().remove(labels);
+        }
+    }
+}
+
+impl<M: EncodeMetric + TypedMetric, const N: usize> EncodeMetric for Family<M, N> {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        let series = self.series.lock().clone();
+        for (labels, metric) in &series {
+            metric.encode(encoder.encode_family(labels)?)?;
+        }
+        Ok(())
+    }
+
+    fn metric_type(&self) -> MetricType {
+        M::TYPE
+    }
+
+    fn is_empty(&self) -> bool {
+        self.series.lock().is_empty()
     }
 }

@@ -66,6 +66,14 @@ impl GuardrailMetrics {
         }
     }
 
+    /// Drops the handles of the guardrails whose series have expired.
+    pub fn drop_expired(&self) {
+        self.by_stage.lock().retain(|(name, stage), counters| {
+            let mut results = counters.results.keys();
+            results.any(|result| self.checks.get([name.as_str(), stage.as_str(), result.as_str()]).is_some())
+        });
+    }
+
     /// Records the duration of one check by an external guard.
     pub fn observe_duration(&self, guardrail: &Name, time: Duration) {
         self.seconds.with([guardrail.as_str()]).observe(time.as_secs_f64());
