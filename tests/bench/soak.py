@@ -260,7 +260,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
     parser.add_argument("--minutes", type=float, default=180)
-    parser.add_argument("--conversations", type=int, default=56, help="in each round; more fill the caches sooner")
+    parser.add_argument("--conversations", type=int, default=40, help="in each round; more fill the caches sooner")
     parser.add_argument("--replicated", action="store_true", help="three central nodes, instead of one `serve`")
     parser.add_argument("--samples", type=argparse.FileType("w"), default=os.devnull, help="a CSV file to write")
     options = parser.parse_args()
