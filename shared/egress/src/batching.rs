@@ -165,19 +165,9 @@ impl Egress {
         usable.count().max(1)
     }
 
-    /// Buffers and parses a body. Returns `None` if it must be sent alone.
+    /// Parses a body. Returns `None` if it must be sent alone.
     async fn read_item(&self, call: &CallHead, body: &Payload) -> Option<(BatchItem, Bytes)> {
-        let bytes = match body.as_bytes() {
-            Some(bytes) => bytes.clone(),
-            None => {
-                let mut all = self.shared.options.bodies.for_tenant(&call.tenant).buffer();
-                let mut chunks = body.chunks();
-                while let Some(chunk) = chunks.try_next().await.ok()? {
-                    all.push(chunk).ok()?;
-                }
-                all.finish()
-            }
-        };
+        let bytes = body.as_bytes()?.clone();
         let json_length = call.headers.iter().find(|(name, _value)| name == JSON_LENGTH_HEADER);
         let json_length = json_length.map(|(_name, value)| value.clone());
         let operation = call.operation;

@@ -5,11 +5,9 @@
 //! edge's drain waits for it, whether or not the central node has stopped.
 
 use base::Name;
-use futures_util::TryStreamExt as _;
 use runtime::{BoxFuture, StopToken};
 use wire::call::CallHead;
 
-use crate::forward::MAX_REPLAYABLE_BYTES;
 use crate::spans::ServerSpan;
 use crate::{CallProgress, CallResult, Egress, Payload};
 
@@ -44,15 +42,7 @@ impl InProcessRelay {
         progress: Option<&'a mut CallProgress>,
     ) -> BoxFuture<'a, CallResult> {
         let span = ServerSpan::begin(&self.egress, &mut call);
-        let serving: BoxFuture<'a, CallResult> =
-            if body.parts().is_none() && body.size() <= MAX_REPLAYABLE_BYTES {
-                Box::pin(async move {
-                    let body = self.read_upload(&call, &body).await.unwrap_or(body);
-                    self.egress.serve(call, body, progress).await
-                })
-            } else {
-                self.egress.serve(call, body, progress)
-            };
+        let serving = self.egress.serve(call, body, progress);
         let Some(mut span) = span else { return serving };
         Box::pin(async move {
             let mut result = serving.await;
@@ -62,17 +52,5 @@ impl InProcessRelay {
             }
             result
         })
-    }
-
-    /// Buffers a small upload, as the mesh does. Captures need its bytes, and so does an error's message before it may blame a key.
-    async fn read_upload(&self, call: &CallHead, upload: &Payload) -> Option<Payload> {
-        let mut buffer = self.egress.shared.options.bodies.for_tenant(&call.tenant).buffer();
-        buffer.announce(usize::try_from(upload.size()).ok()?).ok()?;
-        let mut chunks = upload.chunks();
-        while let Some(chunk) = chunks.try_next().await.ok()? {
-            buffer.push(chunk).ok()?;
-        }
-        let bytes = buffer.finish();
-        (bytes.len() as u64 == upload.size()).then(|| bytes.into())
     }
 }

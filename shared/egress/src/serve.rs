@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Backoff, Blame, Code, Elsewhere, Mono, Since, Usage};
+use futures_util::TryStreamExt as _;
 use runtime::BoxFuture;
 use telemetry::trace::TraceContext;
 use upstream::{HealthSignal, KeyBlock, KeyBlockReason, WaitOutcome};
@@ -14,6 +15,7 @@ use wire::ledger::Outcome;
 use crate::call::source::AttemptTimeouts;
 use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttempt};
 use crate::capture::ExchangeRecorder;
+use crate::forward::MAX_REPLAYABLE_BYTES;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance, jitter};
 use crate::pool::silence::ContentWait;
@@ -60,7 +62,25 @@ impl Egress {
         body: Payload,
         progress: Option<&'a mut CallProgress>,
     ) -> BoxFuture<'a, CallResult> {
-        self.serve_request(call, body, progress, false)
+        if body.parts().is_some() || body.is_one_shot() || body.size() > MAX_REPLAYABLE_BYTES {
+            return self.serve_request(call, body, progress, false);
+        }
+        Box::pin(async move {
+            let body = self.read_upload(&call, &body).await.unwrap_or(body);
+            self.serve_request(call, body, progress, false).await
+        })
+    }
+
+    /// Buffers a small upload if memory allows. Captures need its bytes, and so does an error's message before it may blame a key.
+    async fn read_upload(&self, call: &CallHead, upload: &Payload) -> Option<Payload> {
+        let mut buffer = self.shared.options.bodies.for_tenant(&call.tenant).buffer();
+        buffer.announce(usize::try_from(upload.size()).ok()?).ok()?;
+        let mut chunks = upload.chunks();
+        while let Some(chunk) = chunks.try_next().await.ok()? {
+            buffer.push(chunk).ok()?;
+        }
+        let bytes = buffer.finish();
+        (bytes.len() as u64 == upload.size()).then(|| bytes.into())
     }
 
     /// As [`Self::serve`]. A request that `is_merged` has the inputs of several calls, so no capture may record it.

@@ -319,7 +319,7 @@ async fn a_limit_that_is_whole_again_soon_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upload_that_is_relayed_in_process_leaves_a_key_without_credit() {
+async fn a_direct_or_relayed_upload_leaves_a_key_without_credit() {
     let net = network::MemoryNetwork::new();
     let fake = FakeUpstream::reading(&net, |request| {
         vec![if request.contains("Bearer sk-empty\r\n") {
@@ -330,12 +330,14 @@ async fn an_upload_that_is_relayed_in_process_leaves_a_key_without_credit() {
     })
     .await;
     let (_running, draining) = runtime::StopHandle::new();
-    let relay =
-        crate::InProcessRelay::new(keyed(&net, &fake, &[key("sk-empty", 5), key("sk-good", 1)]), draining);
+    let egress = || keyed(&net, &fake, &[key("sk-empty", 5), key("sk-good", 1)]);
+    let direct = egress();
+    let relay = crate::InProcessRelay::new(egress(), draining);
     let file = crate::Payload::from(Bytes::from_static(BODY.as_bytes()));
     let upload = crate::Payload::stored(file.size(), move || file.chunks());
 
-    let (_body, tail) = read(relay.serve(call(false), upload, None).await.unwrap()).await;
-
-    assert_eq!(made_with(&tail), [("sk-empty", Err(Code::UpstreamAuth)), ("sk-good", Ok(200))]);
+    for serving in [direct.serve(call(false), upload.clone(), None), relay.serve(call(false), upload, None)] {
+        let (_body, tail) = read(serving.await.unwrap()).await;
+        assert_eq!(made_with(&tail), [("sk-empty", Err(Code::UpstreamAuth)), ("sk-good", Ok(200))]);
+    }
 }
