@@ -241,6 +241,12 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         self.fields.iter().any(|(key, value, _taken)| key.name == name && !value.is_null())
     }
 
+    /// Returns a field without marking it as read.
+    #[must_use]
+    pub fn peek(&self, name: &str) -> Option<SettingNode<'a>> {
+        self.node.field(name)
+    }
+
     /// Returns the items of a list, or none if it is absent. Records an error if the field is not a list.
     pub fn items(&mut self, name: &'static str) -> Vec<SettingNode<'a>> {
         let Some(node) = self.take(name) else { return Vec::new() };

@@ -1,6 +1,10 @@
 //! The settings of a model's `replicas`, `queue` and `registration`.
 
+use std::collections::BTreeSet;
+
 use base::{Feature, ModelName, Name};
+use data_encoding::HEXLOWER;
+use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use settings::scalar::{FLAG, POSITIVE, REGION_NAME, STRING, Scalar, U32, U64, one_of};
 use settings::shape::Shape::MapOf;
@@ -31,9 +35,10 @@ pub(super) fn read(
 ) -> Option<Vec<Replica>> {
     let current = model.and_then(|name| file.current.models.get(name));
     let current = current.map_or(&[][..], |model| &model.replicas);
+    let repeated = repeated_names(fields);
     let given = fields.mappings("replicas", |one| {
         let mut secret = None;
-        replica(one, file.secrets, file.level, current, &mut secret).zip(secret)
+        replica(one, file.secrets, file.level, current, &repeated, &mut secret).zip(secret)
     });
     let given = given?;
     let model = model?;
@@ -53,10 +58,10 @@ pub(super) fn to_json(replicas: &[Replica]) -> Value {
 
 section! {
     /// Stores the result of reading the credential in `secret`.
-    fn replica(fields, secrets: SecretReader<'_>, level: u16, current: &[Replica], secret: &mut Option<Option<FieldSecret>>) -> Replica;
+    fn replica(fields, secrets: SecretReader<'_>, level: u16, current: &[Replica], repeated: &BTreeSet<Name>, secret: &mut Option<Option<FieldSecret>>) -> Replica;
     [export_first: name region url concurrency requests_per_s requests_per_min tokens_per_min tokens_per_day streams]
     { fields.reject_blank(&principals::LIMIT_FIELDS); }
-    /// Unique in the model. The prefix `placed-` is reserved. Default: its host and port.
+    /// Unique in the model. The prefix `placed-` is reserved. Default: its host and port, with a hash if replicas share them.
     name: custom(TEXT, optional_from_level_3(fields, "name", serving::replica_name, level), |name| name);
     /// The region whose edges call the replica. Default: the mesh's only region.
     region: custom(TEXT, optional_from_level_3(fields, "region", REGION_NAME.parse, level), |region| region);
@@ -64,7 +69,7 @@ section! {
     /// Root of the API, without `/v1beta` or an operation's path.
     url: required(STRING);
     {
-        let name = name.and_then(|given| given.or_else(|| default_name(url.as_deref()?)));
+        let name = name.and_then(|given| given.or_else(|| default_name(url.as_deref()?, current, repeated)));
         let url = url.map(|url| mcp::with_query(fields, "url", url, level));
     }
     /// Requests in progress. Default: learned.
@@ -101,8 +106,32 @@ fn optional_from_level_3<T>(
     }
 }
 
+/// The names that several of a model's replicas have, as given or from their host and port.
+fn repeated_names(fields: &FieldReader<'_, '_>) -> BTreeSet<Name> {
+    let replicas = fields.peek("replicas").and_then(|list| list.items()).unwrap_or_default();
+    let names = replicas.iter().filter_map(|one| match one.field("name") {
+        Some(name) => word::<Name>(name.value).ok(),
+        None => host_name(&settings::text(one.field("url")?.value).ok()?),
+    });
+    let mut seen = BTreeSet::new();
+    names.filter(|name| !seen.insert(name.clone())).collect()
+}
+
+/// A replica's host and port. If those are `repeated`, a hash of the URL follows, because a path may contain a secret.
+/// A replica in `current` keeps its form of the name, to which its credential belongs.
+fn default_name(url: &str, current: &[Replica], repeated: &BTreeSet<Name>) -> Option<Name> {
+    let root = |url: &str| url.trim_end_matches('/').trim_end_matches("/v1").to_owned();
+    let plain = host_name(url)?;
+    let hash = HEXLOWER.encode(digest(&SHA256, root(url).as_bytes()).as_ref());
+    // The length is within `Replica::MAX_DISCOVERING_NAME`.
+    let hashed: Name = format!("{:.31}-{hash:.8}", plain.as_str()).parse().ok()?;
+    let owns_plain = current.iter().any(|one| one.name == plain && root(&one.url) == root(url));
+    let owns_hashed = current.iter().any(|one| one.name == hashed);
+    Some(if owns_hashed || (repeated.contains(&plain) && !owns_plain) { hashed } else { plain })
+}
+
 /// A replica's host and port, in the characters of a name.
-fn default_name(url: &str) -> Option<Name> {
+fn host_name(url: &str) -> Option<Name> {
     let authority = url.split(['/', '?', '#']).nth(2).unwrap_or_default().rsplit('@').next()?;
     let name = authority.replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
     let name = name.trim_matches('-').trim_start_matches(wire::catalog::PLACED_PREFIX);

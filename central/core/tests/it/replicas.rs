@@ -35,6 +35,26 @@ fn the_settings_are_read_and_exported_and_need_level_2() {
 }
 
 #[test]
+fn unnamed_replicas_at_one_port_get_different_names_and_keep_them() {
+    let file = |paths: &[&str]| {
+        let replicas: Vec<_> =
+            paths.iter().map(|path| format!("{{region: eu, url: 'http://h:1/{path}'}}")).collect();
+        format!("models: [{{name: m, replicas: [{}]}}]", replicas.join(", "))
+    };
+    let mut catalog = Catalog::default();
+    let mut apply = |paths: &[&str]| -> Vec<String> {
+        catalog = applied(&catalog, &file(paths));
+        catalog.models["m"].replicas.iter().map(|one| one.name.to_string()).collect()
+    };
+    assert_eq!(apply(&["old"]), ["h-1"]);
+    assert_eq!(apply(&["a/v1"]), ["h-1"]);
+    assert_eq!(apply(&["b", "a/v1"]), ["h-1-1806b16f", "h-1"]);
+    assert_eq!(apply(&["b"]), ["h-1-1806b16f"]);
+    assert_eq!(apply(&["c", "b"]), ["h-1-6c0cc4dd", "h-1-1806b16f"]);
+    assert!(faults(&catalog, &file(&["c", "c/v1"])).concat().contains("has this name already"));
+}
+
+#[test]
 fn values_out_of_range_are_refused_with_their_field() {
     for (right, wrong, told) in [
         ("weight: 3", "weight: 0", "weight: must be from 1 to 1000"),
