@@ -10,6 +10,7 @@ use central_core::{Command, CommandRejection, CommandReply};
 use mesh::PeerLinks;
 use runtime::Host;
 use telemetry::metrics::VerificationMetrics;
+use wire::catalog::names::ModelNames;
 use wire::catalog::policy::verification::DEFAULT_MAX_COST;
 use wire::catalog::{Catalog, Model};
 use wire::control::NodeAddr;
@@ -60,7 +61,8 @@ impl Verifier {
         if !Feature::Verification.exists_at(level) {
             return Err(VerifyError::Refused(Feature::Verification.upgrade_message("verification")));
         }
-        let (model, name) = resolve(&catalog, &wanted.model)?;
+        let prefixed = with_prefix(&catalog, &wanted.model);
+        let (model, name) = resolve(&catalog, prefixed.as_ref().unwrap_or(&wanted.model))?;
         let max_cost = wanted.max_cost.or(model.policy.verification.max_cost).unwrap_or(DEFAULT_MAX_COST);
         let request = VerificationRequest { model: name, epoch: catalog.epoch, max_cost };
         let report = self.ask(&self.edges(nodes, model, wanted.edge.as_ref())?, &request).await?;
@@ -158,6 +160,20 @@ impl Verifier {
         }
         Err(unrecorded(&"other changes kept intervening"))
     }
+}
+
+/// The full name of the model that serves requests for `name`, if that is a wildcard's short name.
+fn with_prefix(catalog: &Catalog, name: &ModelName) -> Option<ModelName> {
+    let is_route = catalog.routes.values().any(|route| route.name == *name || route.aliases.contains(name));
+    if is_route || name.is_pattern() || catalog.models.contains_key(name) || catalog.groups.contains_key(name)
+    {
+        return None;
+    }
+    let names = ModelNames::of(catalog);
+    let wildcard = catalog.models.get(names.pattern_for(name.as_str(), |_any| true)?)?;
+    wildcard
+        .full_name(&wildcard.upstream_for(name.as_str())?)
+        .filter(|_full| !wildcard.name.covers(name.as_str()))
 }
 
 /// The configured model that `name` selects, and the name to request from it.

@@ -49,10 +49,12 @@ fn verification_judges_the_price_and_caps_at_which_a_model_is_served() {
     let config = json!({
         "providers": [{"name": "theirs", "base_url": site.provider, "auth": {"scheme": "client"}}],
         "models": [{"name": "own-key", "provider": "theirs", "output_cap": 64}],
+        "routes": [{"name": "gpt-4o", "targets": ["openai/gpt-4.1"]}],
     });
     site.write("client.yaml", &config.to_string());
     site.json("config apply -f client.yaml --json");
-    for model in ["openai/gpt-4o-mini", "own-key"] {
+    assert!(stderr(&site.run("models verify gpt-4o")).contains("it is a route"));
+    for model in ["openai/gpt-4o-mini", "gpt-4o-mini", "own-key"] {
         let output = site.run(&format!("models verify {model} --max-cost 0.000001 --json"));
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         let checks = report["checks"].as_array().unwrap();
