@@ -32,7 +32,7 @@ check_tarball() {
     cmp /usr/local/share/portolan/config.yaml "$repository/deploy/config.yaml"
     grep -q '^rustls v' /usr/local/share/doc/portolan/THIRD-PARTY-LICENSES
     jq -e '.components | map(.name) | contains(["rustls", "js-yaml"])' dist/*.cdx.json >/dev/null
-    grep -q 'exec /usr/local/bin/portolan' /usr/local/lib/systemd/system/portolan.service
+    grep -q '^ExecStart=/usr/local/bin/portolan' /usr/local/lib/systemd/system/portolan.service
     "$repository/tests/real/archive.sh" dist/*.tar.gz >>archive.log
     serves_once /usr/local/bin/portolan
     echo "PASS the tarball serves a request"
@@ -79,7 +79,7 @@ check_download() {
 # Starts the command of portolan.service with its user and environment, but without its sandbox.
 start_service() {
     local unit=/usr/lib/systemd/system/portolan.service command
-    command=$(sed -n 's/\$\$/$/g; s/^ExecStart=//p' $unit)
+    command=$(sed -n 's/^ExecStart=//p' $unit)
     # shellcheck disable=SC2046
     env -i JOURNAL_STREAM=0:0 $(sed -n 's/^Environment=//p' $unit) $(grep '^[A-Z]' /etc/portolan/serve.env) \
         setpriv --reuid portolan --regid portolan --clear-groups --no-new-privs \
@@ -215,6 +215,15 @@ check_image() {
     [ "$(./podman inspect -f '{{.State.ExitCode}}' gateway)" = 0 ]
     ./podman rm gateway >/dev/null
     echo "PASS the probe tells healthy from unhealthy, and the container stops cleanly"
+
+    "${run[@]}" -d --name plain -e OPENAI_API_KEY -e OPENAI_BASE_URL=https://provider.test:8443/v1 \
+        -v plain:/var/lib/portolan localhost/portolan:test >/dev/null
+    await sh -c './podman logs plain | grep -q ^Console:'
+    PORTOLAN_KEY=$(./podman logs plain 2>/dev/null | awk '/^Key:/ {print $2}')
+    requests=0 serves ./podman exec plain portolan
+    ./podman stop -t 60 plain >/dev/null
+    ./podman rm plain >/dev/null
+    echo "PASS without a file, the image starts as the quick start does"
 }
 
 # The image for the second processor has no executable.

@@ -89,6 +89,11 @@ pub(crate) fn exists(path: &Path) -> bool {
     path.exists()
 }
 
+/// Whether nothing is at `path`. False for a broken link, and in a directory that cannot be read.
+pub(crate) fn is_absent(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
 pub(crate) fn is_dir(path: &Path) -> bool {
     path.is_dir()
 }

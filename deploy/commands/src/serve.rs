@@ -53,6 +53,11 @@ const SERVICE_LOG: &str = "info,openraft=error";
 const BRIEF_LOG: &str = "warn,openraft=error,audit=error,central::problems=info,requests=debug";
 
 pub(crate) fn run(mut arguments: Serve) -> CliResult {
+    if let Some(file) =
+        arguments.optional_file.take().filter(|file| !arguments.setup && !files::is_absent(file))
+    {
+        arguments.files.insert(0, file);
+    }
     let is_local = arguments.data.is_none();
     if is_local && arguments.files.is_empty() && !arguments.setup && files::exists(DEFAULT_FILE.as_ref()) {
         arguments.files.push(DEFAULT_FILE.into());
@@ -70,7 +75,7 @@ async fn serve(mut arguments: Serve) -> CliResult {
         .map_err(|error| CliError::local(format!("cannot listen for signals: {error}")))?;
     let dir = ServeDirectory::at(arguments.data())?;
     let token = joining::read_token(&dir, &arguments)?;
-    // The package and the image always name a sample file, which must not change the mesh.
+    // The package and the image may have a sample file, which must not change the mesh.
     if (token.is_some() || joining::has_joined(&dir)) && (arguments.setup || !arguments.files.is_empty()) {
         tracing::warn!("a machine that joins a mesh ignores files and --setup; use `portolan config apply`");
         arguments.files.clear();

@@ -28,6 +28,9 @@ pub(crate) struct Serve {
     /// Configuration file or directory, applied at start and by `portolan reload`; can be repeated [default: portolan.yaml, unless --data is set]
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
+    /// Configuration file that is used like --file if it exists, unless --setup is set
+    #[arg(long, value_name = "FILE")]
+    pub(crate) optional_file: Option<PathBuf>,
     /// Directory for all state; created if it does not exist [default: portolan-data]
     #[arg(long, value_name = "DIR", env = "PORTOLAN_DATA")]
     pub(crate) data: Option<PathBuf>,

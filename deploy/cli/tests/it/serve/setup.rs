@@ -37,6 +37,24 @@ fn a_restart_keeps_edits_and_the_consoles_port_and_follows_the_environment() {
 }
 
 #[test]
+fn an_optional_file_replaces_the_setup_unless_it_is_absent() {
+    let site = Site::new();
+    let serve = |data: &str| {
+        let mut command = site.command("serve --optional-file linked.yaml --listen 127.0.0.1:0");
+        command.env("PORTOLAN_DATA", data);
+        command
+    };
+    assert!(spawn(&mut serve("plain")).1.contains("Key: "));
+
+    std::os::unix::fs::symlink("config.yaml", site.path("linked.yaml")).unwrap();
+    assert!(stderr(&serve("data").output().unwrap()).contains("linked.yaml"));
+
+    site.configure(&[("filed", KEY)]);
+    let _gateway = spawn(&mut serve("data"));
+    assert_eq!(site.key_names(), ["filed"]);
+}
+
+#[test]
 fn a_token_finds_the_local_gateway_and_never_falls_back_to_its_certificate() {
     let site = Site::new();
     let _gateway = start(&site, &site.provider);
@@ -104,6 +122,10 @@ pub(super) fn start(site: &Site, provider: &str) -> (Running, String) {
 fn start_with_key(site: &Site, provider: &str, key: &str) -> (Running, String) {
     let mut command = site.command("serve --listen 127.0.0.1:0");
     command.env("OPENAI_API_KEY", key).env("OPENAI_BASE_URL", format!("{provider}/v1"));
+    spawn(&mut command)
+}
+
+fn spawn(command: &mut Command) -> (Running, String) {
     let mut running =
         Running { process: command.stdout(Stdio::piped()).spawn().unwrap(), url: String::new() };
     let mut reader = BufReader::new(running.process.stdout.take().unwrap());
