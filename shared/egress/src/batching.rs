@@ -15,7 +15,6 @@ use base::{Code, Mono, Name, Since, Tokens};
 use bytes::Bytes;
 use dialect::batch::BatchItem;
 use dialect::kserve::rest::JSON_LENGTH_HEADER;
-use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use tokio::sync::oneshot;
