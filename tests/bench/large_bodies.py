@@ -4,6 +4,7 @@
     tests/bench/large_bodies.py target/release/portolan [CASE...]
 
 The upstream answers only when all requests have arrived, so the gateway must keep every body for a retry.
+The provider's requests cost about $10 of the budget's $20.
 """
 
 import argparse
@@ -15,7 +16,6 @@ from collections import Counter
 from contextlib import closing
 from urllib.parse import urlsplit
 
-from harness import catalog
 from harness.async_web import AsyncServer, Responder, run
 from harness.checks import Verdicts, wait_for
 from harness.figures import figure
@@ -27,9 +27,10 @@ CLIENTS = 1_000
 BODY_BYTES = 1_000_000
 NEW_PER_S = 100
 TIMEOUT_S = 120
-MODELS = {"provider": "gpt-4.1-mini", "replica": "own"}
+MODELS = {"provider": "gpt-5-nano", "replica": "own"}
 MAX_MB = 1_400
 LINE = "The parcel left our warehouse on time, but the tracking page has no later entry. "
+LINE_TOKENS = 17
 
 
 class Crowd:
@@ -50,7 +51,7 @@ class Crowd:
         if request.method != "POST":
             responder.send(Response(200 if request.path == "/health" else 404))
             return
-        answer = ChatAnswer("m", input=len(request.body) // 4, output=2)
+        answer = ChatAnswer("m", input=request.body.count(LINE.encode()) * LINE_TOKENS + 1, output=2)
         if ticket := re.search(rb"Ticket (\d+):", request.body):
             self._count(int(ticket[1]))
             await self._all_arrived.wait()
@@ -89,10 +90,7 @@ def run_case(binary: str, case: str, verdicts: Verdicts) -> None:
     crowd = Crowd()
     server = AsyncServer(crowd.respond)
     with closing(server), Gateway(binary, variables={"OPENAI_BASE_URL": f"{server.url}/v1"}) as gateway:
-        # The holds of all requests exceed $20, and a replica of unknown size would get only a few at once.
-        gateway.operate("budgets", "edit", "monthly", "--limit", "100000")
-        replica = {"url": server.url, "concurrency": 2 * CLIENTS}
-        gateway.publish({"models": [catalog.priced_model("own", replicas=[replica], context=2_000_000)]})
+        gateway.publish({"models": [{"name": "own", "replicas": [{"url": server.url}]}]})
         wait_for("a first response", lambda: gateway.chat(MODELS[case], stream=True).status == 200)
         node = gateway.nodes["serve"]
         idle_mib = node.memory_mib()

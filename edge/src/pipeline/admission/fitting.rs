@@ -2,6 +2,7 @@
 //!
 //! A hold above a small share of what is free gets a tighter bound on its input. Under `when_short: auto`, what has no true
 //! bound is then held at a likely cost, and the output cap is lowered, but not below what long answers need.
+//! Once other calls hold most of a budget, small holds get the tighter bound too, because together they would fill it.
 
 use base::{Amount, BudgetId, ChargeableExtras, Tokens, Unit};
 use edge_core::bound::CostBound;
@@ -19,7 +20,7 @@ use crate::snapshot::budgets::PayingBudget;
 
 /// A call's share is what is free divided by this.
 const SHARES: u64 = 16;
-/// A budget whose remainder pays for this many such holds is ample.
+/// A budget whose remainder pays for this many such holds, and for two per open call, is ample.
 const AMPLE_HOLDS: u64 = 256;
 
 /// The inputs of one fitting.
@@ -29,11 +30,13 @@ pub(super) struct Fitting<'a, C> {
     pub(super) capacity: C,
 }
 
-/// A budget under which a call's hold exceeds its share.
+/// A budget under which a call's hold exceeds its share, or that is mostly held.
 struct ShortBudget {
     payer: PayingBudget,
     left: u64,
     free: u64,
+    /// The whole hold of the call, before this fitting.
+    wanted: u64,
 }
 
 fn depends_on_size(budget: &Budget) -> bool {
@@ -42,11 +45,12 @@ fn depends_on_size(budget: &Budget) -> bool {
 
 /// Whether one of the holds may need fitting. While central is connected, this takes no lock.
 pub(super) fn may_be_short(admission: &Admission, route: &CallRoute, amounts: &[(BudgetId, Amount)]) -> bool {
+    let ample_holds = AMPLE_HOLDS.max(2 * u64::from(admission.budgets.open_calls()));
     let is_large = |payer: &PayingBudget| {
         let spent = admission.budgets.used(payer.id()).map_or(Amount::ZERO, |(_share, _limit, spent)| spent);
         let left = rate_capacity(&payer.budget)
             .unwrap_or_else(|| payer.budget.limit_of(payer.id().user()).saturating_sub(spent));
-        amounts.iter().any(|(account, hold)| *account == payer.id() && hold.0 > left.0 / AMPLE_HOLDS)
+        amounts.iter().any(|(account, hold)| *account == payer.id() && hold.0 > left.0 / ample_holds)
     };
     route.payers().iter().any(|payer| depends_on_size(&payer.budget) && is_large(payer))
         || route.bounds().any(|bound| bound.assumes_cap)
@@ -73,10 +77,11 @@ impl<C: Fn(BudgetId) -> BudgetCapacity> Fitting<'_, C> {
             call.update_refinement(|refinement| refinement.max_tool_uses = None);
             for budget in &short {
                 let of_input = budget.hold(call, route, Tokens(0));
-                if of_input > budget.free / SHARES / 8 {
+                let may_tokenize = of_input > budget.left / SHARES
+                    || (budget.is_mostly_held() && of_input > budget.wanted / 2);
+                if may_tokenize || of_input > budget.free / SHARES / 8 {
                     let models = route.paid_by(&budget.payer).cloned().collect();
-                    call.refine(&self.admission.node, self.caller, models, of_input > budget.left / SHARES)
-                        .await;
+                    call.refine(&self.admission.node, self.caller, models, may_tokenize).await;
                 }
             }
             // Other calls may have taken holds meanwhile.
@@ -109,13 +114,18 @@ impl<C: Fn(BudgetId) -> BudgetCapacity> Fitting<'_, C> {
                 .find(|payer| payer.id() == account && depends_on_size(&payer.budget))?;
             let BudgetCapacity { left, free, .. } = (self.capacity)(account);
             let [left, free] = rate_capacity(&payer.budget).map_or([left.0, free.0], |most| [most.0; 2]);
-            (hold.0 > free / SHARES).then(|| ShortBudget { payer: payer.clone(), left, free })
+            let budget = ShortBudget { payer: payer.clone(), left, free, wanted: hold.0 };
+            (hold.0 > free / SHARES || budget.is_mostly_held()).then_some(budget)
         };
         route.hold_amounts().into_iter().filter_map(short).collect()
     }
 }
 
 impl ShortBudget {
+    const fn is_mostly_held(&self) -> bool {
+        self.free < self.left / 2
+    }
+
     fn hold(&self, call: &ParsedCall, route: &CallRoute, cap: Tokens) -> u64 {
         route.hold_at(call, &self.payer, cap).map_or(0, |hold| hold.0)
     }

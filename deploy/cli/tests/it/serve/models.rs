@@ -80,6 +80,29 @@ fn a_keys_budget_for_a_model_binds_only_that_key_under_every_name() {
 }
 
 #[test]
+fn calls_run_at_once_if_their_tokens_fit_the_budget_although_their_bytes_do_not() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    // At a token per byte, this holds 19 calls.
+    site.json("budgets edit monthly --limit 0.8 --json");
+    let messages =
+        ["wait".to_owned(), "word ".repeat(4_000)].map(|text| json!({"role": "user", "content": text}));
+    let body = json!({"model": "gpt-4.1", "max_tokens": 16, "messages": messages}).to_string();
+    let mut calls = Vec::new();
+    for _call in 0..24 {
+        let url = gateway.url.clone();
+        let key = word_after(&printed, "Key: ").to_owned();
+        let body = body.clone();
+        let client = std::thread::spawn(move || http(&url, "POST /v1/chat/completions", &key, &body).0);
+        calls.push((client, site.waiting.recv_timeout(Duration::from_secs(60)).unwrap()));
+    }
+    for (client, release) in calls {
+        drop(release);
+        assert_eq!(client.join().unwrap(), 200);
+    }
+}
+
+#[test]
 fn a_failing_model_opens_only_its_own_circuit_breaker() {
     let site = Site::new();
     let (gateway, printed) = start(&site, &site.provider);
