@@ -49,10 +49,12 @@ fn verification_judges_the_price_and_caps_at_which_a_model_is_served() {
     let config = json!({
         "providers": [{"name": "theirs", "base_url": site.provider, "auth": {"scheme": "client"}}],
         "models": [{"name": "own-key", "provider": "theirs", "output_cap": 64}],
+        "routes": [{"name": "gpt-4o", "targets": ["openai/gpt-4.1"]}],
     });
     site.write("client.yaml", &config.to_string());
     site.json("config apply -f client.yaml --json");
-    for model in ["openai/gpt-4o-mini", "own-key"] {
+    assert!(stderr(&site.run("models verify gpt-4o")).contains("it is a route"));
+    for model in ["openai/gpt-4o-mini", "gpt-4o-mini", "own-key"] {
         let output = site.run(&format!("models verify {model} --max-cost 0.000001 --json"));
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         let checks = report["checks"].as_array().unwrap();
@@ -75,6 +77,29 @@ fn a_keys_budget_for_a_model_binds_only_that_key_under_every_name() {
     let names = ["gpt-5", "openai/gpt-5", "gpt-5-2025-08-07", "chat", "gpt-5-mini"];
     assert_eq!(names.map(|name| send(&gateway, key, name).0), [402, 402, 402, 402, 200]);
     assert_eq!(send(&gateway, other["secret"].as_str().unwrap(), "chat").0, 200);
+}
+
+#[test]
+fn calls_run_at_once_if_their_tokens_fit_the_budget_although_their_bytes_do_not() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    // At a token per byte, this holds 19 calls.
+    site.json("budgets edit monthly --limit 0.8 --json");
+    let messages =
+        ["wait".to_owned(), "word ".repeat(4_000)].map(|text| json!({"role": "user", "content": text}));
+    let body = json!({"model": "gpt-4.1", "max_tokens": 16, "messages": messages}).to_string();
+    let mut calls = Vec::new();
+    for _call in 0..24 {
+        let url = gateway.url.clone();
+        let key = word_after(&printed, "Key: ").to_owned();
+        let body = body.clone();
+        let client = std::thread::spawn(move || http(&url, "POST /v1/chat/completions", &key, &body).0);
+        calls.push((client, site.waiting.recv_timeout(Duration::from_secs(60)).unwrap()));
+    }
+    for (client, release) in calls {
+        drop(release);
+        assert_eq!(client.join().unwrap(), 200);
+    }
 }
 
 #[test]
