@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use base::{GenerationCache, Name, Revision, ServiceTier, UserHash};
+use base::{GenerationCache, Name, Revision, ServiceTier, UserHash, WallMs};
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
 use wire::ledger::{Charge, Receipt};
 
@@ -16,6 +16,8 @@ use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageStoreError};
 
 /// Maximum number of cached ids of dimension combinations, and of edges.
 const MAX_CACHED_IDS: usize = 65_536;
+/// The cache of ids is emptied at this interval, so that deleted keys do not stay in it for days.
+const ID_CACHE_PERIOD_MS: u64 = 600_000;
 /// More than the number of statements that the writer caches.
 const CACHED_STATEMENTS: usize = 32;
 
@@ -44,6 +46,8 @@ pub struct UsageStore {
 pub(crate) struct IdCache {
     dims: GenerationCache<Dimensions, i64>,
     edges: GenerationCache<Name, i64>,
+    /// The number of the period in which the cache was last emptied.
+    period: u64,
 }
 
 /// A connection for querying a store.
@@ -123,7 +127,8 @@ impl UsageStore {
         let transaction = self.connection.0.transaction()?;
         let mut sums = HourlySums::default();
         let mut count = 0;
-        if !batches.is_empty() {
+        if let Some(newest) = batches.last() {
+            self.ids.expire(newest.taken);
             let mut insert = ReceiptInserter::new(&transaction, &mut self.ids)?;
             for batch in batches {
                 for (place, (edge, receipt)) in (first_place(batch.revision)..).zip(&*batch.receipts) {
@@ -169,11 +174,19 @@ impl Default for IdCache {
         Self {
             dims: GenerationCache::with_capacity(MAX_CACHED_IDS),
             edges: GenerationCache::with_capacity(MAX_CACHED_IDS),
+            period: 0,
         }
     }
 }
 
 impl IdCache {
+    fn expire(&mut self, now: WallMs) {
+        let period = now.as_millis() / ID_CACHE_PERIOD_MS;
+        if period != self.period {
+            *self = Self { period, ..Self::default() };
+        }
+    }
+
     /// The id of `dims`, which is assigned if it has none.
     pub(crate) fn dims(&mut self, connection: &Connection, dims: Dimensions) -> Result<i64, UsageStoreError> {
         if let Some(known) = self.dims.get(&dims) {
@@ -350,4 +363,21 @@ fn missing(connection: &Connection) -> Result<Vec<RevisionRange>, UsageStoreErro
 
 pub(crate) const fn revision(number: i64) -> Revision {
     Revision(number.unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cached_ids_last_for_one_period_and_are_then_read_again() {
+        let UsageStore { connection, mut ids, .. } = UsageStore::open(&StoreLocation::Memory).unwrap();
+        let edge = "eu-1".parse().unwrap();
+        let id = ids.edge(&connection.0, &edge).unwrap();
+        ids.expire(WallMs::from_millis(ID_CACHE_PERIOD_MS - 1));
+        assert_eq!(ids.edges.len(), 1);
+        ids.expire(WallMs::from_millis(ID_CACHE_PERIOD_MS));
+        assert!(ids.edges.is_empty());
+        assert_eq!(ids.edge(&connection.0, &edge), Ok(id));
+    }
 }
