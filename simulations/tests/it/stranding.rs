@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use base::Amount;
-use central::api::LedgerRow;
+use central::api::{ApplyRequest, LedgerRow};
+use central_core::yaml::{ResolvedSecrets, SourceFile};
 use simulations::caller::SimClient;
 use simulations::deployment::{Deployment, MODELS, MeshLayout};
 use simulations::engine::{EngineOptions, Link, PowerLoss, World, run};
@@ -49,6 +50,12 @@ fn what_a_vanished_edge_strands_is_bounded_and_comes_back_with_it() {
 #[ignore = "long; `.ci/full slow` runs it"]
 fn what_a_vanished_edge_strands_ends_with_the_window() {
     run(&EngineOptions::seed(5), forgotten).unwrap();
+}
+
+#[test]
+#[ignore = "long; `.ci/full slow` runs it"]
+fn a_budget_that_returns_after_an_hour_pays_for_exactly_its_remainder() {
+    run(&EngineOptions { limit: 4_500 * SECOND, ..EngineOptions::seed(6) }, removed).unwrap();
 }
 
 async fn elsewhere(world: World) {
@@ -143,6 +150,41 @@ async fn forgotten(world: World) {
     );
 }
 
+/// Central retains the removed budget `all` and drops `brief`. The edges ask about both after 65 minutes.
+async fn removed(world: World) {
+    let mesh = CreditFixture::with_centrals(&world, "total", vec!["eu"]).await;
+    let brief = "budgets: [{name: brief, tenant: only, unit: usd, window: minute, limit: 500}, ";
+    let both = catalog("total").replace("budgets: [", brief);
+    let budgets = both.lines().find(|line| line.starts_with("budgets:")).unwrap();
+    let edges = ["edge-eu", "edge-us"];
+    mesh.replace_catalog(&world, &both).await;
+    for edge in edges.repeat(10) {
+        assert_eq!(mesh.call(edge, "half-dollar").await, 200);
+    }
+    let dropped = mesh.row_of("brief").await.unwrap().id;
+
+    mesh.replace_catalog(&world, &both.replace(budgets, "budgets: []")).await;
+    // Central compacts the ledger only while it applies entries.
+    for edge in edges.repeat(67) {
+        assert_eq!(mesh.call(edge, "cent").await, 200);
+        world.sleep(30 * SECOND).await;
+    }
+    assert!(mesh.row_of("brief").await.is_none());
+    let retained = mesh.row_of("all").await.unwrap();
+    assert_eq!(retained.granted - retained.returned, u128::from(20 * HALF_DOLLAR));
+
+    mesh.replace_catalog(&world, &both).await;
+    for edge in edges {
+        for call in 0..40 {
+            assert_eq!(mesh.call(edge, "half-dollar").await, 200, "{edge}: {call}");
+        }
+    }
+    for edge in edges {
+        assert_eq!(mesh.call(edge, "half-dollar").await, 402, "all is spent");
+    }
+    assert_ne!(mesh.row_of("brief").await.unwrap().id, dropped);
+}
+
 struct CreditFixture {
     deployment: Deployment,
     caller: SimClient,
@@ -150,13 +192,13 @@ struct CreditFixture {
 
 impl CreditFixture {
     async fn start(world: &World, window: &str) -> Self {
+        Self::with_centrals(world, window, vec!["eu", "us", "ap"]).await
+    }
+
+    async fn with_centrals(world: &World, window: &str, centrals: Vec<&'static str>) -> Self {
         world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, ..Link::default() });
-        let layout = MeshLayout {
-            centrals: vec!["eu", "us", "ap"],
-            edges: vec!["eu", "us"],
-            models: vec!["us"],
-            ..MeshLayout::default()
-        };
+        let layout =
+            MeshLayout { centrals, edges: vec!["eu", "us"], models: vec!["us"], ..MeshLayout::default() };
         let deployment = Deployment::new(world, &layout).await.unwrap();
         assert!(deployment.apply("central-eu", &catalog(window)).await.unwrap().changed);
         let mesh = Self { deployment, caller: SimClient::new(world.machine("caller").start(), KEY) };
@@ -170,6 +212,22 @@ impl CreditFixture {
 
     async fn call(&self, edge: &str, model: &str) -> u16 {
         self.caller.chat(edge, model, false).await.map_or(0, |answer| answer.status)
+    }
+
+    /// Applies `text` with pruning, and lets it reach the edges.
+    async fn replace_catalog(&self, world: &World, text: &str) {
+        let files = vec![SourceFile { name: "scenario.yaml".to_owned(), text: text.to_owned() }];
+        let secrets = ResolvedSecrets::default();
+        let request = ApplyRequest { files, prune: true, note: String::new(), base: None, secrets };
+        assert!(self.deployment.operator().apply_files("central-eu", &request).await.unwrap().changed);
+        world.sleep(SECOND).await;
+    }
+
+    /// A window of a budget, which may be removed.
+    async fn row_of(&self, budget: &str) -> Option<LedgerRow> {
+        let ledger = self.deployment.operator().ledger("central-eu").await.unwrap();
+        assert!(ledger.balanced, "{ledger:?}");
+        ledger.rows.into_iter().find(|row| row.budget.as_str() == budget)
     }
 
     /// The open window.
