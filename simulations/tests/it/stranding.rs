@@ -158,9 +158,7 @@ async fn removed(world: World) {
     let budgets = both.lines().find(|line| line.starts_with("budgets:")).unwrap();
     let edges = ["edge-eu", "edge-us"];
     mesh.replace_catalog(&world, &both).await;
-    for edge in edges.repeat(10) {
-        assert_eq!(mesh.call(edge, "half-dollar").await, 200);
-    }
+    mesh.expect_calls(edges, 10, 200).await;
     let dropped = mesh.row_of("brief").await.unwrap().id;
 
     mesh.replace_catalog(&world, &both.replace(budgets, "budgets: []")).await;
@@ -174,14 +172,8 @@ async fn removed(world: World) {
     assert_eq!(retained.granted - retained.returned, u128::from(20 * HALF_DOLLAR));
 
     mesh.replace_catalog(&world, &both).await;
-    for edge in edges {
-        for call in 0..40 {
-            assert_eq!(mesh.call(edge, "half-dollar").await, 200, "{edge}: {call}");
-        }
-    }
-    for edge in edges {
-        assert_eq!(mesh.call(edge, "half-dollar").await, 402, "all is spent");
-    }
+    mesh.expect_calls(edges, 40, 200).await;
+    mesh.expect_calls(edges, 1, 402).await;
     assert_ne!(mesh.row_of("brief").await.unwrap().id, dropped);
 }
 
@@ -212,6 +204,15 @@ impl CreditFixture {
 
     async fn call(&self, edge: &str, model: &str) -> u16 {
         self.caller.chat(edge, model, false).await.map_or(0, |answer| answer.status)
+    }
+
+    /// Makes `count` calls of half a dollar at each edge.
+    async fn expect_calls(&self, edges: [&str; 2], count: usize, status: u16) {
+        for edge in edges {
+            for call in 0..count {
+                assert_eq!(self.call(edge, "half-dollar").await, status, "{edge}: {call}");
+            }
+        }
     }
 
     /// Applies `text` with pruning, and lets it reach the edges.
