@@ -71,6 +71,7 @@ TOML
     started=($! "${started[@]}")
 done
 comes "two drivers" shows '.fleets | length == 2' placement status
+comes "their regions are back" shows '.sites.eu.state == "up" and .sites.us.state == "up"' regions
 place eu v1
 for region in eu us ap; do comes "a first answer in $region" ask $region false 2; done
 callers=()
