@@ -32,7 +32,7 @@ set -E && trap 'failed=1; echo "FAIL the matrix, at line $LINENO" >&2' ERR
 
 for server in $servers; do LLM_KEY='' EMBED_KEY='' STT_KEY='' "$kit/$server.sh" start; done
 # shellcheck source=/dev/null
-(. "$kit/lib.sh" && venv transports pyzmq==27.1.0 msgpack==1.1.2 websockets==17.4)
+(unset pids && . "$kit/lib.sh" && venv transports pyzmq==27.1.0 msgpack==1.1.2 websockets==17.4)
 bash "$kit/clients/smoke.sh" install
 mkfifo "$data/ports" "$data/out"
 "$home/venv-transports/bin/python" tests/real/own_servers.py >"$data/ports" 2>"$data/own.log" &
