@@ -166,11 +166,17 @@ def faults(mesh: Mesh, options: argparse.Namespace) -> None:
 
 def outage(mesh: Mesh, seconds: int) -> None:
     """What happens while the server is stopped."""
-    end = time.monotonic() + seconds
+    began = time.monotonic()
+    end = began + seconds
     mesh.serve(30)
-    report, doctor = mesh.cluster.run("usage", "--since", "1d"), mesh.cluster.run("doctor")
-    is_told = "ClickHouse" in report.stderr and "cannot be written to ClickHouse" in doctor.stdout
-    mesh.verdicts.check("reports and doctor name the outage", is_told, report.stderr.strip()[:200])
+    report = mesh.cluster.run("usage", "--since", "1d")
+    mesh.verdicts.check("reports name the outage", "ClickHouse" in report.stderr, report.stderr.strip()[:200])
+    wait_for(
+        "doctor to name the outage within a minute",
+        lambda: "cannot be written to ClickHouse" in mesh.cluster.run("doctor").stdout,
+        began + 60 - time.monotonic(),
+        1,
+    )
     leader = mesh.leader()
     mesh.cluster.stop(leader)
     mesh.revoke("without ClickHouse and the leader")

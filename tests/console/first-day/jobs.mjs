@@ -355,9 +355,13 @@ job("the overview shows today's traffic, a failing model and a server that is do
   assert.equal(await page.getByText("Set up your gateway").count(), 0);
   await look("today");
   await ollama.stop();
-  for (let round = 0; round < 6; round++) await Promise.all([chat("smol"), chat("openai/gpt-4.1")]);
-  await page.getByText("No server of smol is ready").waitFor({ timeout: 60_000 });
-  await text(/requests to openai\/gpt-4\.1 failed/);
+  const causes = [/replica .+ of smol /, /Provider openai fails requests for gpt-4\.1|Requests for openai\/gpt-4\.1 fail/];
+  // A problem opens only if the failures last.
+  const areShown = async () => {
+    await Promise.all([chat("smol"), chat("openai/gpt-4.1")]);
+    return (await Promise.all(causes.map((cause) => page.getByText(cause).count()))).every(Boolean);
+  };
+  await until(areShown, { timeout: 60_000, what: "both problems" });
 });
 
 job("behind an ingress, the token signs in with a secure cookie, and a change is accepted", async (t) => {
