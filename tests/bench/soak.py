@@ -6,7 +6,7 @@
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
 through central. Some clients leave early, or send an unknown key or model. The machine may be busy with other work.
 
-The default load is sized to fill the caches within two hours. No load shortens that much: end users and deleted budgets
+The default load fills the caches in an estimated two hours. No load shortens that much: end users and deleted budgets
 stay for an hour, and hourly windows must end once after that.
 """
 
