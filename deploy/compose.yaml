@@ -32,7 +32,7 @@ services:
       interval: 10s
       timeout: 5s
       start_period: 10s
-    # Requests in progress get 25 s to finish.
+    # Requests in progress get 120 s to finish, and the node then hands over its state.
     stop_grace_period: 210s
     restart: unless-stopped
 

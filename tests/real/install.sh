@@ -157,6 +157,7 @@ check_deb() {
 
 # Starts the first machine of a mesh in a network namespace of its own, and exports a token for the region `us`.
 invite_machine() {
+    rm -rf first
     ip netns add first
     ip link add mesh up type veth peer name mesh netns first
     ip address add 192.0.2.2/24 dev mesh
@@ -277,6 +278,7 @@ EOF
         ./podman healthcheck run portolan-gateway-1
         "${compose[@]}" down
     done
+    "${compose[@]}" down --volumes
     echo "PASS the Compose file serves a request, passes its health check and keeps its data"
 }
 
@@ -294,6 +296,7 @@ check_compose_join() {
         serves "${compose[@]}" exec -T gateway portolan
         "${compose[@]}" down
     done
+    "${compose[@]}" down --volumes
     echo "PASS the Compose files join a mesh with only a token, and restart with the used token"
 }
 
