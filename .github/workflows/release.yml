@@ -103,4 +103,9 @@ jobs:
             echo "    docker pull $IMAGE:${GITHUB_REF_NAME#v}"
             deploy/package/release.sh notes "$GITHUB_REF_NAME" | sed -E "s|\]\(([^:)]+)\)|]($home/blob/$GITHUB_REF_NAME/\1)|g"
           } >notes.md
-          gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$IS_PRERELEASE" --notes-file notes.md dist/files/*
+          # GitHub's release form creates the release together with its tag.
+          if gh release view "$GITHUB_REF_NAME" &>/dev/null; then
+            gh release upload "$GITHUB_REF_NAME" dist/files/*
+          else
+            gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$IS_PRERELEASE" --notes-file notes.md dist/files/*
+          fi

@@ -7,7 +7,7 @@ url=''
 
 usage="usage: install.sh [--prefix DIR] [--url URL]
   --prefix DIR  install into DIR/bin and DIR/share [default: ~/.local, or /usr/local for root]
-  --url URL     directory with the archives and SHA256SUMS, such as a mirror${url:+ [default: $url]}"
+  --url URL     mirror or local directory with the archives and SHA256SUMS${url:+ [default: $url]}"
 
 die() {
     printf 'error: %s\n' "$1" >&2
@@ -24,13 +24,27 @@ print_platform() {
     echo "$system-$processor"
 }
 
+without_password() { printf '%s\n' "$1" | sed 's|://.*@|://|'; }
+
+# The shell leaves a tilde as it is in quotes and after `=`.
+expand_home() {
+    case $1 in
+    \~ | \~/*) printf '%s\n' "$HOME${1#?}" ;;
+    *) printf '%s\n' "$1" ;;
+    esac
+}
+
 download() {
-    if has curl; then
+    if [ "${url#*://}" = "$url" ]; then
+        cp -- "$url/$1" "$work/$1"
+    elif has curl; then
         curl --fail --silent --show-error --location --proto-redir "=https,${url%%:*}" --retry 2 --connect-timeout 30 \
             --speed-time 60 --output "$work/$1" "$url/$1"
+    elif has wget; then
+        log=$(wget -T 60 -t 3 -O "$work/$1" "$url/$1" 2>&1) || { printf '%s\n' "$log" | tail -n 2 >&2 && false; }
     else
-        wget -q -T 60 -t 3 -O "$work/$1" "$url/$1"
-    fi || die "cannot download $1; nothing was installed. Check the network, or name a mirror with --url"
+        die "install curl or wget"
+    fi || die "cannot download $1 from $(without_password "$url"); nothing was installed. Try again, or name a mirror with --url"
 }
 
 sha256() { if has sha256sum; then sha256sum; else shasum -a 256; fi | cut -d' ' -f1; }
@@ -39,13 +53,17 @@ sha256() { if has sha256sum; then sha256sum; else shasum -a 256; fi | cut -d' ' 
 fetch_archive() {
     platform=$(print_platform)
     download SHA256SUMS
-    entry=$(grep -E -m 1 "^[0-9a-f]{64}  portolan-[0-9A-Za-z.+-]+-${platform}[.]tar[.]gz\$" "$work/SHA256SUMS") ||
-        die "SHA256SUMS lists no archive for $platform; build Portolan with \`cargo install\`"
+    sums=$(tr -d '\r' <"$work/SHA256SUMS")
+    if printf '%s\n' "$sums" | grep -qvE '^[0-9a-f]{64}  .'; then
+        die "SHA256SUMS is damaged; nothing was installed. Try again, or use another mirror"
+    fi
+    entry=$(printf '%s\n' "$sums" | grep -E -m 1 "  portolan-[0-9A-Za-z.+-]+-${platform}[.]tar[.]gz\$") ||
+        die "SHA256SUMS lists no archive for $platform; in a checkout, run \`cargo install --locked --path deploy/cli\`"
     archive=${entry##* }
     download "$archive"
     [ "$(sha256 <"$work/$archive")" = "${entry%% *}" ] ||
         die "$archive does not match its checksum in SHA256SUMS; nothing was installed. Try again, or use another mirror"
-    tar -xzf "$work/$archive" -C "$work" --strip-components 1
+    tar -xzf "$work/$archive" -C "$work" --strip-components 1 || die "cannot unpack $archive; nothing was installed"
 }
 
 main() {
@@ -53,16 +71,17 @@ main() {
     while [ $# -gt 0 ]; do
         case $1 in
         -h | --help) echo "$usage" && exit ;;
-        --prefix) prefix=${2:?$usage} ;;
-        --url) url=${2:?$usage} ;;
+        --prefix=* | --url=*) option=${1%%=*} value=${1#*=} && shift ;;
+        --prefix | --url) option=$1 value=${2:-} && shift $(($# > 1 ? 2 : 1)) ;;
         *) die "unknown argument $1; see --help" 2 ;;
         esac
-        shift 2
+        [ -n "$value" ] || die "$option needs a value; see --help" 2
+        if [ "$option" = --url ]; then url=$(expand_home "$value"); else prefix=$(expand_home "$value"); fi
     done
+    url=${url#file://}
     url=${url%/}
     [ -n "$url" ] || die "this copy of the script belongs to no release; name one with --url" 2
     [ -n "$prefix" ] || die "HOME is not set; name a directory with --prefix" 2
-    has curl || has wget || die "install curl or wget"
     has sha256sum || has shasum || die "install sha256sum or shasum"
     { has tar && has gzip; } || die "install tar and gzip"
 
@@ -76,8 +95,13 @@ main() {
     version=$("$work/bin/portolan" --version) ||
         die "the executable does not run here; nothing was installed. On Linux, it needs glibc 2.28 or newer"
     cp -R "$work/share/." "$prefix/share/" || echo "warning: the manual and completions in $prefix/share are incomplete" >&2
+    if [ -e "$prefix/bin/portolan" ]; then is_upgrade=true; else is_upgrade=false; fi
     mv -f "$work/bin/portolan" "$prefix/bin/"
 
+    if $is_upgrade; then
+        echo "Replaced $prefix/bin/portolan with $version. Read $prefix/share/doc/portolan/CHANGELOG.md, then restart running gateways."
+        return
+    fi
     echo "Installed $version as $prefix/bin/portolan. To start a gateway:"
     [ "$(command -v portolan)" = "$prefix/bin/portolan" ] || echo "  export PATH=\"$prefix/bin:\$PATH\""
     echo "  OPENAI_API_KEY=sk-... portolan serve"

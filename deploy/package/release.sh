@@ -5,7 +5,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
 usage="usage: $0 STEP
   notes TAG               check the tag against the versions and the changelog, and print the release's notes
-  build DIR [EXECUTABLE]  write this machine's archive, package and SBOM to DIR/files, and its image to DIR/images
+  build DIR [EXECUTABLE]  write this machine's archive, package and SBOM to DIR/files, their checksums and its image beside that
   assemble DIR URL IMAGE  add the chart, the install script and SHA256SUMS, for files at URL and the image repository IMAGE
   push DIR IMAGE          push the images as one IMAGE:VERSION for all processors, and print its digest"
 scripts=$repository/deploy/package
@@ -18,6 +18,11 @@ notes() {
     [ "$1" = "v$version" ] || die "the tag is $1, but Cargo.toml has the version $version; tag v$version"
     [ "$(grep -cxF -e "version: $version" -e "appVersion: \"$version\"" "$chart/Chart.yaml")" = 2 ] ||
         die "set version and appVersion in $chart/Chart.yaml to $version"
+    grep -A1 -xF 'name = "portolan"' "$repository/Cargo.lock" | grep -qxF "version = \"$version\"" ||
+        die "Cargo.lock has another version; run \`cargo update --workspace\`"
+    for file in deploy/compose.yaml docs/start/install.md; do
+        grep -q "localhost/portolan:${version}[} ]" "$repository/$file" || die "set the image's tag in $file to $version"
+    done
     awk -v version="$version" '/^## / { inside = $2 == version && !/unreleased/; next } inside' "$repository/CHANGELOG.md" >"$work/notes"
     [ -s "$work/notes" ] || die "CHANGELOG.md needs a section '## $version' that is not marked as unreleased"
     cat "$work/notes"
@@ -44,29 +49,39 @@ build() {
         mkdir -p "$1/images"
         podman save --quiet --format oci-archive "$image" >"$1/images/$processor.tar"
     fi
-    # `assemble` writes one list for the files of all machines.
-    rm "$1/files/SHA256SUMS"
+    # `assemble` verifies each machine's list, and writes one for all.
+    mkdir -p "$1/checksums"
+    mv "$1/files/SHA256SUMS" "$1/checksums/$system-$processor"
+}
+
+check_image_name() {
+    [[ $1 =~ ^[a-z0-9][a-z0-9._:/-]+$ && ${1##*/} != *:* ]] ||
+        die "IMAGE must be a repository in lower case and without a tag, such as registry.example/portolan" 2
 }
 
 assemble() {
     [[ $2 =~ ^https?://[A-Za-z0-9._~:/%+-]+$ ]] || die "URL must be an http or https address without a query or a password" 2
-    [[ $3 =~ ^[a-z0-9][a-z0-9._:/-]+$ ]] || die "IMAGE must be a repository in lower case, such as registry.example/portolan" 2
+    check_image_name "$3"
     require helm
-    compgen -G "$1/files/portolan-$version-*.tar.gz" >/dev/null || die "$1/files has no archive of $version; run the step build first"
+    compgen -G "$1/checksums/*" >/dev/null || die "$1 has no build; run the step build first"
     cd "$1/files"
+    rm -f portolan-chart-*.tgz
     for file in portolan*; do
         [[ $file = portolan*[-_]"$version"[-.]* ]] || die "$1/files/$file is not of $version; remove it"
     done
+    diff <(sort ../checksums/*) <(sha256 portolan* | sort) >&2 || die "$1/files differs from what was built; copy or remove the files above"
     cp -R "$chart" "$work/chart"
     sed "s|^  repository: localhost/portolan\$|  repository: $3|" "$chart/values.yaml" >"$work/chart/values.yaml"
     helm package --destination "$work" "$work/chart" >/dev/null
     mv "$work/portolan-$version.tgz" "portolan-chart-$version.tgz"
     sed "s|^url=''\$|url='$2'|" "$scripts/install.sh" >install.sh
+    chmod +x install.sh
     sha256 install.sh portolan* | tee SHA256SUMS
 }
 
 push() {
     local list=localhost/portolan-list:$$
+    check_image_name "$2"
     require podman
     compgen -G "$1/images/*.tar" >/dev/null || die "$1/images has no image; run the step build first"
     {
@@ -77,8 +92,8 @@ push() {
     printf '%s\n' "$(<"$work/digest")"
 }
 
+case " $* " in *" -h "* | *" --help "*) echo "$usage" && exit ;; esac
 case ${1:-}:$# in
--h:1 | --help:1) echo "$usage" ;;
 notes:2 | build:[23] | assemble:4 | push:3) "$@" ;;
 *) die "$usage" 2 ;;
 esac

@@ -42,14 +42,17 @@ check_tarball() {
 as_user() { chroot --userspec 1000:1000 clean env -i -C /home/user HOME=/home/user PATH=/usr/bin sh -c "$1"; }
 
 check_download() {
-    mkdir -p release clean{,.changes}
+    mkdir -p release/checksums clean{,.changes}
     mount -t tmpfs tmpfs clean.changes
     mkdir clean.changes/{upper,work}
     mount -t overlay overlay -o "lowerdir=$debian,upperdir=clean.changes/upper,workdir=clean.changes/work" clean
     mount -t proc proc clean/proc
     install -d -o 1000 -g 1000 clean/home/user
     cp -r dist release/files
-    PATH=$helm_prefix/bin:$PATH "$release" assemble release "$DOWNLOADS" registry.test/portolan >/dev/null
+    mv release/files/SHA256SUMS release/checksums/linux
+    local assemble=(env "PATH=$helm_prefix/bin:$PATH" "$release" assemble release "$DOWNLOADS")
+    "${assemble[@]}" registry.test/portolan >/dev/null
+    check "an image with a tag is refused" fails_with 'without a tag' "${assemble[@]}" registry.test:5000/portolan:1
     check "the checksums cover every file" equals "$(cd release/files && sha256sum -c SHA256SUMS | grep -c OK)" 5
     check "the chart names the release's image" exits_with 0 'repository: registry.test/portolan' "$helm_prefix/bin/helm" show values release/files/*.tgz
     check "a tag of another version is refused" fails_with 'Cargo.toml has the version' "$release" notes v0.0.0
@@ -62,17 +65,23 @@ check_download() {
     await grep -q ^Console: first.log
     check "the printed request is answered" exits_with 0 '"installed"' as_user "$(sed '1,/^Try:/d; /^Console:/,$d' first.log)"
     figure "from the install script to an answer" $((SECONDS - began)) s '<=' 60
-    check "a running executable is upgraded" as_user "$install"
+    check "a running executable is upgraded" exits_with 0 restart as_user "$install"
     check "a prefix can have spaces" as_user "$install --prefix 'a b' && 'a b/bin/portolan' --version"
+    cp -r release/files "clean/home/user/my files"
+    sed -i 's/$/\r/' "clean/home/user/my files/SHA256SUMS"
+    check "a local directory, a quoted tilde and CRLF work" as_user "$install --url 'my files' --prefix='~/c' && c/bin/portolan --version"
 
     before=$(ls -Ai clean/home/user/.local/bin)
     check "a prefix of root's is refused" fails_with 'cannot write to /usr/local/bin' as_user "$install --prefix /usr/local"
     printf damage | dd of="${archive[0]}" bs=1 seek=100000 conv=notrunc status=none
     check "a damaged archive is refused" fails_with 'does not match its checksum' as_user "$install"
+    check "a damaged archive is not published" fails_with 'differs from what was built' "${assemble[@]}" registry.test/portolan
     rm "${archive[0]}"
     check "a missing archive is reported" fails_with 'cannot download portolan-' as_user "$install"
     sed -i /tar.gz/d release/files/SHA256SUMS
     check "an archive without a checksum is refused" fails_with 'lists no archive' as_user "$install"
+    echo '<html>' >release/files/SHA256SUMS
+    check "damaged checksums are reported" fails_with 'SHA256SUMS is damaged' as_user "$install"
     check "failures leave the installation as it was" equals "$(ls -Ai clean/home/user/.local/bin)" "$before"
 }
 
