@@ -19,6 +19,14 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between two repairs. Readers may still report damage of the old file.
 const REPAIR_PAUSE: Duration = Duration::from_secs(60);
 
+/// How a write shares a core with requests.
+#[derive(Clone, Copy, Debug)]
+enum Priority {
+    Normal,
+    /// For the regular write, whose tens of milliseconds would otherwise set the requests' tail latency.
+    Background,
+}
+
 /// Writes queued receipts to the usage store in batches.
 #[derive(Debug)]
 pub(super) struct UsageWriter {
@@ -44,7 +52,7 @@ impl UsageWriter {
         self.create_file().await;
         loop {
             let due = self.host.now() + WRITE_INTERVAL;
-            self.flush().await;
+            self.flush(Priority::Background).await;
             loop {
                 let is_working = self.failure().is_none();
                 let item = tokio::select! {
@@ -66,7 +74,7 @@ impl UsageWriter {
         match item {
             WriterCommand::Flush { done } => {
                 if self.failure().is_none() {
-                    self.flush().await;
+                    self.flush(Priority::Normal).await;
                 }
                 drop(done.send(self.failure().map_or(Ok(()), |why| Err(FeedError::Failing(why)))));
             }
@@ -97,13 +105,13 @@ impl UsageWriter {
     }
 
     /// Writes the queued receipts, and publishes whether the store works.
-    async fn flush(&mut self) {
+    async fn flush(&mut self, priority: Priority) {
         if let Err(error) = self.queue.load_saved().await {
             return self
                 .on_failure(&UsageStoreError::Failed(format!("cannot read {PENDING_FILE}: {error}")))
                 .await;
         }
-        if self.write_queued().await.is_ok() {
+        if self.write_queued(priority).await.is_ok() {
             if self.failure().is_some() {
                 tracing::info!("the usage store works again");
                 self.queue.status.send_modify(|status| status.failing = None);
@@ -112,7 +120,7 @@ impl UsageWriter {
         }
     }
 
-    async fn write_queued(&mut self) -> Result<(), FeedError> {
+    async fn write_queued(&mut self, priority: Priority) -> Result<(), FeedError> {
         let end = self.queue.pending.lock().end();
         if !self.queue.status.borrow().is_open {
             // The new file of a repair must know its gap before a reader sees it.
@@ -132,12 +140,11 @@ impl UsageWriter {
             if is_refused && base::mutant!(UnwrittenReceiptsDropped) {
                 self.queue.pending.lock().remove(span);
             }
-            let appending =
-                self.work(
-                    move |store| {
-                        if is_refused { Err(UsageStoreError::Full) } else { store.append(span, &entries) }
-                    },
-                );
+            // A backlog would delay reports, and then the edges' receipts.
+            let is_behind = self.queue.pending.lock().count() >= MAX_BATCH;
+            let appending = self.work_at(if is_behind { Priority::Normal } else { priority }, move |store| {
+                if is_refused { Err(UsageStoreError::Full) } else { store.append(span, &entries) }
+            });
             let written = appending.await?;
             self.queue.pending.lock().remove(span);
             self.queue.status.send_modify(|status| status.written += written as u64);
@@ -147,13 +154,21 @@ impl UsageWriter {
         }
     }
 
-    /// Runs `work` on the store and publishes the resulting status.
     async fn work<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut UsageStore) -> Result<T, UsageStoreError> + Send + 'static,
     ) -> Result<T, FeedError> {
+        self.work_at(Priority::Normal, work).await
+    }
+
+    /// Runs `work` on the store and publishes the resulting status.
+    async fn work_at<T: Send + 'static>(
+        &mut self,
+        priority: Priority,
+        work: impl FnOnce(&mut UsageStore) -> Result<T, UsageStoreError> + Send + 'static,
+    ) -> Result<T, FeedError> {
         let handle = self.handle.clone();
-        let worked = self.host.compute(move || {
+        let job = move || {
             handle.with(|store| {
                 let done = work(store);
                 if matches!(done, Err(UsageStoreError::Full)) {
@@ -161,8 +176,12 @@ impl UsageWriter {
                 }
                 Ok((done?, store.head(), store.gaps()?, store.size()?))
             })
-        });
-        match worked.await {
+        };
+        let worked = match priority {
+            Priority::Normal => self.host.compute(job).await,
+            Priority::Background => self.host.compute_in_background(job).await,
+        };
+        match worked {
             Ok(Ok((done, head, gaps, size))) => {
                 self.queue.status.send_modify(|status| {
                     status.missing = gaps.iter().map(|gap| gap.entries).collect();

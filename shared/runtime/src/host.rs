@@ -185,6 +185,19 @@ impl Host {
         result.await.map_err(|_dropped| JoinError)
     }
 
+    /// As [`Host::compute`], for work that no request waits for. It gets a quarter of a core that requests need too.
+    ///
+    /// # Errors
+    /// [`JoinError`] if the work panicked or the process is shutting down.
+    pub async fn compute_in_background<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let (done, result) = oneshot::channel();
+        self.0.parts.tasks.compute_in_background(Box::new(move || drop(done.send(work()))));
+        result.await.map_err(|_dropped| JoinError)
+    }
+
     /// As [`Host::compute`], for work that grows with the number of requests. New ones wait while there is too much of it.
     ///
     /// # Errors

@@ -30,6 +30,11 @@ pub trait TaskSpawner: fmt::Debug + Send + Sync {
     /// Runs blocking or CPU-heavy `work` off the async worker threads, or inline in a simulation.
     fn compute(&self, work: Box<dyn FnOnce() + Send>);
 
+    /// As [`TaskSpawner::compute`], at a lower priority where the system has one for each thread.
+    fn compute_in_background(&self, work: Box<dyn FnOnce() + Send>) {
+        self.compute(work);
+    }
+
     /// The queue of requests' jobs; `None` if work takes no time.
     fn request_jobs(&self) -> Option<&RequestJobs> {
         None

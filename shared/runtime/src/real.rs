@@ -5,6 +5,8 @@
 mod disk;
 mod happy_eyeballs;
 mod net;
+#[cfg(target_os = "linux")]
+mod priority;
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -55,6 +57,11 @@ impl TaskSpawner for TokioTasks {
 
     fn compute(&self, work: Box<dyn FnOnce() + Send>) {
         drop(tokio::task::spawn_blocking(work));
+    }
+
+    #[cfg(target_os = "linux")]
+    fn compute_in_background(&self, work: Box<dyn FnOnce() + Send>) {
+        self.compute(Box::new(move || priority::run_lowered(work)));
     }
 
     fn request_jobs(&self) -> Option<&RequestJobs> {
