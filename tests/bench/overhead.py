@@ -140,8 +140,9 @@ def schedule(cases: list[str], rounds: int) -> list[str]:
     """Each round has every case, so that a change in the machine's speed affects both sides of a ratio.
 
     A case that adds keys runs after all rounds of the others, because its keys stay in the mesh.
+    Streams run before all others: after a start with many receipts, they would reuse memory that is already resident.
     """
-    return sorted(cases * rounds, key=lambda name: CASES[name].keys)
+    return sorted(cases * rounds, key=lambda name: (CASES[name].keys, CASES[name].load is not Trial.streams))
 
 
 def run_case(name: str, gateways: list[Gateway], cores: Cores, options: argparse.Namespace, results: Results) -> None:
