@@ -72,6 +72,17 @@ jobs:
           merge-multiple: true
       - run: echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
       - run: deploy/package/release.sh assemble dist "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME" "$IMAGE"
+      # Profile-guided builds differ from run to run, so a second run would replace what users have verified.
+      - name: Refuse to replace a published release
+        if: github.ref_type == 'tag'
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          is_complete='(.isDraft | not) and any(.assets[]; .name == "SHA256SUMS")'
+          if [ "$(gh release view "$GITHUB_REF_NAME" --json isDraft,assets --jq "$is_complete")" = true ]; then
+            echo "error: $GITHUB_REF_NAME is already published; release a new version" >&2
+            exit 1
+          fi
       - name: Push the image
         if: github.ref_type == 'tag'
         id: image
@@ -103,9 +114,10 @@ jobs:
             echo "    docker pull $IMAGE:${GITHUB_REF_NAME#v}"
             deploy/package/release.sh notes "$GITHUB_REF_NAME" | sed -E "s|\]\(([^:)]+)\)|]($home/blob/$GITHUB_REF_NAME/\1)|g"
           } >notes.md
-          # GitHub's release form creates the release together with its tag.
-          if gh release view "$GITHUB_REF_NAME" &>/dev/null; then
-            gh release upload "$GITHUB_REF_NAME" dist/files/*
-          else
-            gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$IS_PRERELEASE" --notes-file notes.md dist/files/*
-          fi
+          # The release may exist, from GitHub's form or from an interrupted run.
+          gh release view "$GITHUB_REF_NAME" &>/dev/null ||
+            gh release create "$GITHUB_REF_NAME" --verify-tag --draft --notes-file notes.md
+          # The checksums go last, so they mark a complete release.
+          gh release upload "$GITHUB_REF_NAME" --clobber dist/files/{install.sh,portolan*}
+          gh release upload "$GITHUB_REF_NAME" --clobber dist/files/SHA256SUMS
+          gh release edit "$GITHUB_REF_NAME" --draft=false --prerelease="$IS_PRERELEASE"
