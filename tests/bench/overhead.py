@@ -137,10 +137,10 @@ def other_gateways(options: argparse.Namespace, site: Site, results: Results) ->
 
 
 def schedule(cases: list[str], rounds: int) -> list[str]:
-    """Each round has every case, so that a change in the machine's speed affects both sides of a ratio.
+    """Cases alternate, so that a change in the machine's speed affects both sides of a ratio.
 
-    A case that adds keys runs after all rounds of the others, because its keys stay in the mesh.
-    Streams run before all others: after a start with many receipts, they would reuse memory that is already resident.
+    All rounds of streams run first: after a start with many receipts, they would reuse memory that is already resident.
+    All rounds of a case that adds keys run last, because its keys stay in the mesh.
     """
     return sorted(cases * rounds, key=lambda name: (CASES[name].keys, CASES[name].load is not Trial.streams))
 

@@ -23,7 +23,7 @@ const REPAIR_PAUSE: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 enum Priority {
     Normal,
-    /// For the regular write, whose tens of milliseconds would otherwise set the requests' tail latency.
+    /// For the regular write, which would otherwise delay requests. A report may have to wait longer for its end.
     Background,
 }
 

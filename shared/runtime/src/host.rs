@@ -185,7 +185,7 @@ impl Host {
         result.await.map_err(|_dropped| JoinError)
     }
 
-    /// As [`Host::compute`], for work that no request waits for. It gets a quarter of a core that requests need too.
+    /// As [`Host::compute`], for work that may take longer. It gets a quarter of a core that requests need too.
     ///
     /// # Errors
     /// [`JoinError`] if the work panicked or the process is shutting down.
