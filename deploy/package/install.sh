@@ -81,6 +81,8 @@ main() {
     url=${url#file://}
     url=${url%/}
     [ -n "$url" ] || die "this copy of the script belongs to no release; name one with --url" 2
+    [ "${url#*://}" != "$url" ] || [ -d "$url" ] ||
+        die "--url must be the directory with SHA256SUMS and the archives, or their address with https://" 2
     [ -n "$prefix" ] || die "HOME is not set; name a directory with --prefix" 2
     has sha256sum || has shasum || die "install sha256sum or shasum"
     { has tar && has gzip; } || die "install tar and gzip"
@@ -94,6 +96,8 @@ main() {
     fetch_archive
     version=$("$work/bin/portolan" --version) ||
         die "the executable does not run here; nothing was installed. On Linux, it needs glibc 2.28 or newer"
+    # A later release may have fewer pages.
+    rm -rf "$prefix/share/doc/portolan/docs" "$prefix"/share/man/man1/portolan-*.1.gz 2>/dev/null || true
     cp -R "$work/share/." "$prefix/share/" || echo "warning: the manual and completions in $prefix/share are incomplete" >&2
     if [ -e "$prefix/bin/portolan" ]; then is_upgrade=true; else is_upgrade=false; fi
     mv -f "$work/bin/portolan" "$prefix/bin/"

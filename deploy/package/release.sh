@@ -14,17 +14,24 @@ version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' "$rep
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-notes() {
-    [ "$1" = "v$version" ] || die "the tag is $1, but Cargo.toml has the version $version; tag v$version"
+# Prints each file that must change before $version is released.
+find_stale_files() {
     [ "$(grep -cxF -e "version: $version" -e "appVersion: \"$version\"" "$chart/Chart.yaml")" = 2 ] ||
-        die "set version and appVersion in $chart/Chart.yaml to $version"
+        echo "$chart/Chart.yaml: set version and appVersion"
     grep -A1 -xF 'name = "portolan"' "$repository/Cargo.lock" | grep -qxF "version = \"$version\"" ||
-        die "Cargo.lock has another version; run \`cargo update --workspace\`"
+        echo "Cargo.lock: run \`cargo update --workspace\`"
     for file in deploy/compose.yaml docs/start/install.md; do
-        grep -q "localhost/portolan:${version}[} ]" "$repository/$file" || die "set the image's tag in $file to $version"
+        grep -q "localhost/portolan:${version}[} ]" "$repository/$file" || echo "$file: set the image's tag"
     done
+    [ -s "$work/notes" ] || echo "CHANGELOG.md: add a section '## $version' that is not marked as unreleased"
+}
+
+notes() {
+    local stale
+    [ "$1" = "v$version" ] || die "the tag is $1, but Cargo.toml has the version $version; change that, or tag v$version"
     awk -v version="$version" '/^## / { inside = $2 == version && !/unreleased/; next } inside' "$repository/CHANGELOG.md" >"$work/notes"
-    [ -s "$work/notes" ] || die "CHANGELOG.md needs a section '## $version' that is not marked as unreleased"
+    stale=$(find_stale_files)
+    [ -z "$stale" ] || die "these files are not ready for $version:"$'\n'"$stale"
     cat "$work/notes"
 }
 

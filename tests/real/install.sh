@@ -65,13 +65,16 @@ check_download() {
     await grep -q ^Console: first.log
     check "the printed request is answered" exits_with 0 '"installed"' as_user "$(sed '1,/^Try:/d; /^Console:/,$d' first.log)"
     figure "from the install script to an answer" $((SECONDS - began)) s '<=' 60
+    as_user "touch .local/share/doc/portolan/docs/old.md"
     check "a running executable is upgraded" exits_with 0 restart as_user "$install"
+    check "an upgrade replaces the manual" as_user "cd .local/share/doc/portolan/docs && [ -e README.md ] && [ ! -e old.md ]"
     check "a prefix can have spaces" as_user "$install --prefix 'a b' && 'a b/bin/portolan' --version"
     cp -r release/files "clean/home/user/my files"
     sed -i 's/$/\r/' "clean/home/user/my files/SHA256SUMS"
     check "a local directory, a quoted tilde and CRLF work" as_user "$install --url 'my files' --prefix='~/c' && c/bin/portolan --version"
 
     before=$(ls -Ai clean/home/user/.local/bin)
+    check "an address without a scheme is explained" fails_with 'must be the directory' as_user "$install --url ${DOWNLOADS#*//}"
     check "a prefix of root's is refused" fails_with 'cannot write to /usr/local/bin' as_user "$install --prefix /usr/local"
     printf damage | dd of="${archive[0]}" bs=1 seek=100000 conv=notrunc status=none
     check "a damaged archive is refused" fails_with 'does not match its checksum' as_user "$install"
