@@ -3,6 +3,7 @@
 //! Little-endian: magic `PSNP`, format u16, number of sections u16; then per section its id u16, zero u16, CRC32C of
 //! the payload u32, length u64, payload. A section with an unknown id is skipped unless the id's top bit is set.
 
+mod file;
 mod pacing;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -11,6 +12,7 @@ use wire::codec;
 use central_core::ReplicatedState;
 
 use super::types::SnapshotMeta;
+pub(crate) use file::SnapshotFile;
 pub(crate) use pacing::SnapshotPacing;
 
 const MAGIC: [u8; 4] = *b"PSNP";

@@ -2,9 +2,8 @@
 //! snapshot file, and replaces a lagging state with the leader's snapshot.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::{NodeId, Revision};
 use bytes::Bytes;
@@ -21,11 +20,8 @@ use crate::audit_store::AuditStore;
 use crate::receipt_feed::ReceiptFeed;
 
 use super::clock::LogClock;
-use super::snapshot::{self, SnapshotPacing};
+use super::snapshot::{self, SnapshotFile, SnapshotPacing};
 use super::types::{EncodedEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
-
-/// Delay between write attempts while the disk is full.
-const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// An event caused by applying the log on this node. Events are delivered in log order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,11 +68,9 @@ impl super::Consensus {
 #[derive(Debug)]
 pub(crate) struct CentralStateMachine {
     host: Host,
-    file: PathBuf,
+    file: Arc<SnapshotFile>,
     clock: LogClock,
     current: Arc<Lock<AppliedState>>,
-    /// Metadata of the snapshot file.
-    saved: Option<SnapshotMeta>,
     pacing: Arc<Lock<SnapshotPacing>>,
     outputs: ApplyOutputs,
     audit: AuditStore,
@@ -104,14 +98,14 @@ impl CentralStateMachine {
         outputs: ApplyOutputs,
     ) -> io::Result<Self> {
         let current = Arc::new(Lock::new(AppliedState { state, ..AppliedState::default() }));
-        let file = dir.join(super::restore::SNAPSHOT_FILE);
         let clock = LogClock::new(host.now());
         let audit = AuditStore::open(&host, dir).await?;
+        let path = dir.join(super::restore::SNAPSHOT_FILE);
+        let file = Arc::new(SnapshotFile::new(host.clone(), path, outputs.feed.clone(), audit.clone()));
         let snapshot_loaded = Arc::default();
         let pacing = Arc::default();
-        let mut machine =
-            Self { host, file, clock, current, saved: None, pacing, outputs, audit, snapshot_loaded };
-        if let Some(bytes) = machine.read_snapshot().await? {
+        let machine = Self { host, file, clock, current, pacing, outputs, audit, snapshot_loaded };
+        if let Some(bytes) = machine.file.read().await? {
             machine.restore(&bytes).await?;
         }
         Ok(machine)
@@ -132,16 +126,8 @@ impl CentralStateMachine {
         (self.audit.clone(), Arc::clone(&self.snapshot_loaded))
     }
 
-    async fn read_snapshot(&self) -> io::Result<Option<Bytes>> {
-        match self.host.disk().read(&self.file).await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(absent) if absent.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Replaces the state with that of a snapshot.
-    async fn restore(&mut self, bytes: &Bytes) -> io::Result<()> {
+    async fn restore(&self, bytes: &Bytes) -> io::Result<()> {
         self.pacing.lock().saved(bytes.len());
         let bytes = bytes.clone();
         let decoded = self.host.compute(move || snapshot::decode(&bytes)).await;
@@ -150,10 +136,9 @@ impl CentralStateMachine {
         let last = meta.last_log_id;
         self.clock.observe(state.clock(), self.host.now());
         let log_bytes = self.current.lock().log_bytes;
-        let next = AppliedState { state, last, membership: meta.last_membership.clone(), log_bytes };
+        let next = AppliedState { state, last, membership: meta.last_membership, log_bytes };
         let old = std::mem::replace(&mut *self.current.lock(), next);
         self.discard(old.state).await;
-        self.saved = Some(meta);
         let revision = revision(last);
         self.outputs.feed.skip_to(revision);
         self.emit(ApplyEvent::Replaced { revision }).await;
@@ -285,23 +270,21 @@ impl RaftStateMachine<Types> for CentralStateMachine {
         let meta = SnapshotMeta { last_log_id: current.last, last_membership: current.membership.clone() };
         StateSnapshotBuilder {
             host: self.host.clone(),
-            file: self.file.clone(),
+            file: Arc::clone(&self.file),
             meta,
             state: current.state.clone(),
-            feed: self.outputs.feed.clone(),
-            audit: self.audit.clone(),
             pacing: Arc::clone(&self.pacing),
         }
     }
 
-    async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
         let applied = *self.outputs.applied.borrow();
-        save(&self.host, &self.file, &snapshot, &self.audit, (&self.outputs.feed, applied)).await?;
+        self.file.save(&snapshot, revision(meta.last_log_id), applied).await?;
         self.restore(&snapshot).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        let Some(bytes) = self.read_snapshot().await? else { return Ok(None) };
+        let Some(bytes) = self.file.read().await? else { return Ok(None) };
         let meta = snapshot::meta(&bytes).map_err(|bad| io::Error::new(io::ErrorKind::InvalidData, bad))?;
         Ok(Some(Snapshot { meta, snapshot: bytes }))
     }
@@ -311,11 +294,9 @@ impl RaftStateMachine<Types> for CentralStateMachine {
 #[derive(Debug)]
 pub(crate) struct StateSnapshotBuilder {
     host: Host,
-    file: PathBuf,
+    file: Arc<SnapshotFile>,
     meta: SnapshotMeta,
     state: ReplicatedState,
-    feed: ReceiptFeed,
-    audit: AuditStore,
     pacing: Arc<Lock<SnapshotPacing>>,
 }
 
@@ -328,46 +309,9 @@ impl RaftSnapshotBuilder<Types> for StateSnapshotBuilder {
         let encoded = self.host.compute(move || snapshot::encode(&meta, &state)).await;
         let encoded = encoded.map_err(|_gone| io::Error::other("writing the snapshot was interrupted"))?;
         let bytes = encoded.map_err(io::Error::other)?;
-        save(&self.host, &self.file, &bytes, &self.audit, (&self.feed, revision(self.meta.last_log_id)))
-            .await?;
+        let last = revision(self.meta.last_log_id);
+        self.file.save(&bytes, last, last).await?;
         self.pacing.lock().saved(bytes.len());
         Ok(Snapshot { meta: self.meta.clone(), snapshot: bytes })
-    }
-}
-
-/// Atomically replaces the snapshot file, after what the log will no longer reproduce is durable: the audit records, and
-/// the receipts up to `applied`. A full disk takes from the reserve, and then retries; the old snapshot and the log stay.
-async fn save(
-    host: &Host,
-    file: &Path,
-    bytes: &Bytes,
-    audit: &AuditStore,
-    (feed, applied): (&ReceiptFeed, Revision),
-) -> io::Result<()> {
-    let mut logged = false;
-    loop {
-        let writing = async {
-            feed.persist(applied).await?;
-            audit.flush().await?;
-            runtime::write_atomic(host.disk().as_ref(), file, bytes.clone()).await
-        };
-        let written = writing.await;
-        match written {
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
-            {
-                if let Some(reserve) = feed.reserve()
-                    && reserve.release(bytes.len() as u64).await
-                {
-                    continue;
-                }
-                if !logged {
-                    tracing::error!(file = %file.display(), "no space left for a snapshot; waiting for free disk space");
-                }
-                logged = true;
-                host.sleep(DISK_FULL_RETRY_DELAY).await;
-            }
-            done => return done,
-        }
     }
 }

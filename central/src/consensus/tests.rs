@@ -3,9 +3,12 @@
 use std::path::Path;
 
 use base::{NodeId, Revision, Role};
+use bytes::Bytes;
 use central_core::ReplicatedState;
 use openraft::entry::RaftEntry as _;
-use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _};
+use openraft::storage::{
+    IOFlushed, RaftLogReader as _, RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _,
+};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderId as _;
@@ -17,9 +20,10 @@ use tokio::sync::{mpsc, watch};
 use wire::control::NodeAddr;
 
 use super::raft_runtime::HostRuntime;
+use super::snapshot;
 use super::state_machine::{ApplyOutputs, CentralStateMachine};
 use super::store::LogStore;
-use super::types::{LogEntry, LogId, MemberAddr, Types, Vote};
+use super::types::{LogEntry, LogId, MemberAddr, SnapshotMeta, StoredMembership, Types, Vote};
 use crate::receipt_feed::ReceiptFeed;
 
 impl Default for MemberAddr {
@@ -40,13 +44,59 @@ impl StoreBuilder<Types, LogStore, CentralStateMachine, TempDir> for FreshStoreB
         let host = Host::real();
         let dir = tempfile::tempdir().unwrap();
         let store = LogStore::open(&host, &dir.path().join("log"), NodeId(1), None).await.unwrap();
-        let (events, mut read) = mpsc::channel(1_024);
-        drop(host.spawn("events", async move { while read.recv().await.is_some() {} }));
-        let (applied, _) = watch::channel(Revision(0));
-        let outlets = ApplyOutputs { events, applied, feed: ReceiptFeed::default() };
-        let machine =
-            CentralStateMachine::open(host, dir.path(), ReplicatedState::default(), outlets).await.unwrap();
+        let machine = open_machine(dir.path()).await;
         Ok((dir, store, machine))
+    }
+}
+
+async fn open_machine(dir: &Path) -> CentralStateMachine {
+    let host = Host::real();
+    let (events, mut read) = mpsc::channel(1_024);
+    drop(host.spawn("events", async move { while read.recv().await.is_some() {} }));
+    let (applied, _) = watch::channel(Revision(0));
+    let outlets = ApplyOutputs { events, applied, feed: ReceiptFeed::default() };
+    CentralStateMachine::open(host, dir, ReplicatedState::default(), outlets).await.unwrap()
+}
+
+/// A snapshot of the empty state that ends at the entry `index`.
+fn snapshot_at(index: u64) -> (SnapshotMeta, Bytes) {
+    let meta =
+        SnapshotMeta { last_log_id: Some(log_id(1, index)), last_membership: StoredMembership::default() };
+    let bytes = snapshot::encode(&meta, &ReplicatedState::default()).unwrap();
+    (meta, bytes)
+}
+
+/// The last entry that a restarted node finds in its snapshot.
+async fn saved_index(dir: &Path) -> Option<u64> {
+    let (last, _membership) = open_machine(dir).await.applied_state().await.unwrap();
+    last.map(|last| last.index)
+}
+
+#[tokio::test]
+async fn a_snapshot_that_is_built_late_does_not_replace_the_leaders_newer_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = open_machine(dir.path()).await;
+    let mut builder = machine.get_snapshot_builder().await;
+    let (meta, bytes) = snapshot_at(7);
+    machine.install_snapshot(&meta, bytes).await.unwrap();
+    builder.build_snapshot().await.unwrap();
+    drop((machine, builder));
+    assert_eq!(saved_index(dir.path()).await, Some(7));
+}
+
+#[tokio::test]
+async fn the_leaders_snapshot_is_installed_while_another_is_built() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = open_machine(dir.path()).await;
+    for index in 1..=20 {
+        let mut builder = machine.get_snapshot_builder().await;
+        let (meta, bytes) = snapshot_at(index);
+        let (built, installed) =
+            futures_util::future::join(builder.build_snapshot(), machine.install_snapshot(&meta, bytes))
+                .await;
+        built.unwrap();
+        installed.unwrap();
+        assert_eq!(machine.get_current_snapshot().await.unwrap().unwrap().meta, meta);
     }
 }
 
