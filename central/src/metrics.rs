@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse as _, Response};
 use base::{Amount, Epoch, Name, NodeId, WallMs};
 use central_core::ReplicatedState;
+use central_core::ledger::LedgerRow;
 use egress::{Egress, KeyModelSummary, KeySummary};
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, StatusCode};
@@ -260,10 +261,12 @@ impl NodeMetrics {
         self.handles.set_link_rtts(&links.rtts());
     }
 
-    /// A budget has gauges from its first use in a window.
+    /// A budget has gauges from its first use, and for as long as it has an open window.
     async fn sample_budgets(&self, consensus: &Consensus) {
         let mut seen = BTreeSet::new();
-        for row in ledger_scan::rows(consensus).await.into_iter().filter(|row| row.open) {
+        let is_shown =
+            |row: &LedgerRow| row.open && (is_used(row) || self.budgets.lock().contains(&row.name));
+        for row in ledger_scan::rows(consensus).await.into_iter().filter(is_shown) {
             let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
             // A rolling account has all spending ever, of which only the recent part counts.
             let window =
@@ -291,6 +294,12 @@ impl NodeMetrics {
         known.difference(&seen).for_each(|gone| self.handles.remove_budget(gone));
         *known = seen;
     }
+}
+
+/// Whether a budget has more than the idle credit that every strict budget has. Lost edges may have left that reserved,
+/// which matters from a twentieth of the limit.
+fn is_used(row: &LedgerRow) -> bool {
+    row.spent > Amount::ZERO || row.corrected != 0 || row.orphaned.0 > row.limit.0 / 20
 }
 
 fn levels(state: &KeySummary) -> KeyLevels {

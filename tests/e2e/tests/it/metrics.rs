@@ -1,8 +1,8 @@
-//! Tests an edge's metrics by provider, for a provider that it calls itself and for one that central relays to.
+//! Tests the metrics by provider, whether an edge calls it or central relays to it, and the metrics by budget.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tests::client::{get, post};
 use tests::configure::TenantConfig;
 use tests::faulty::{FaultyUpstream, UpstreamFault};
@@ -54,6 +54,38 @@ async fn attempts_timeouts_first_bytes_tokens_and_cost_are_counted_by_provider()
     assert!(sample(&mesh, "eu", timeouts).await > 0);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_budget_with_only_idle_credit_has_no_series() {
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let provider = FaultyUpstream::start().await;
+    let config = format!(
+        "providers: [{{name: vendor, base_url: \"{}\"}}]\n\
+         models: [{{name: m, {MODEL}}}, {{name: other, {MODEL}}}]\n\
+         budgets: [{{name: used, tenant: {TENANT}, unit: usd, window: total, limit: 20}}, \
+                   {{name: unused, tenant: {TENANT}, model: other, unit: usd, window: total, limit: 20}}]",
+        provider.url()
+    );
+    TenantConfig::new(TENANT).with(&config).apply(&mesh);
+    until("idle credit", async || {
+        let ledger: Value = serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).ok()?).ok()?;
+        let unused = ledger["rows"].as_array()?.iter().find(|row| row["name"] == "unused")?;
+        (unused["at_edges"].as_u64()? > 0).then_some(())
+    })
+    .await;
+
+    until("a response", async || (call(&mesh, "eu", "m").await == 200).then_some(())).await;
+
+    let pages = until("the used budget's series on every node", async || {
+        let mut pages = mesh.central_metrics().await;
+        pages.push(edge_metrics(&mesh, "eu").await);
+        pages.iter().all(|page| page.contains(r#"_spent{budget="used"} 14000"#)).then_some(pages)
+    })
+    .await;
+    let unused: Vec<_> =
+        pages.iter().flat_map(|page| page.lines()).filter(|line| line.contains(r#""unused""#)).collect();
+    assert_eq!(unused, [""; 0]);
+}
+
 async fn call(mesh: &Mesh, region: &str, model: &str) -> u16 {
     let body = json!({"model": model, "max_tokens": 4, "messages": [{"role": "user", "content": "hi"}]});
     let request = post("/v1/chat/completions", &TenantConfig::new(TENANT).key(), body.to_string());
@@ -62,8 +94,12 @@ async fn call(mesh: &Mesh, region: &str, model: &str) -> u16 {
 
 /// The value of the series `portolan_provider_SERIES` at an edge; 0 if it is absent.
 async fn sample(mesh: &Mesh, region: &str, series: &str) -> u64 {
-    let response = mesh.client().send(&mesh.plain(region), get("/metrics", "")).await.unwrap();
-    let page = String::from_utf8_lossy(&response.body);
+    let page = edge_metrics(mesh, region).await;
     let prefix = format!("portolan_provider_{series} ");
     page.lines().find_map(|line| line.strip_prefix(&prefix)).map_or(0, |value| value.parse().unwrap())
+}
+
+async fn edge_metrics(mesh: &Mesh, region: &str) -> String {
+    let response = mesh.client().send(&mesh.plain(region), get("/metrics", "")).await.unwrap();
+    String::from_utf8_lossy(&response.body).into_owned()
 }
