@@ -75,9 +75,14 @@ class Load:
     def _call(self, key: int, model: int) -> Call:
         edge = self._edges[key % len(REGIONS)]
         behaviour = self._random.choices(list(BEHAVIOURS), list(BEHAVIOURS.values()))[0]
-        edge = self._edges[0] if edge is self.away else edge
         tag, anthropic, paragraphs = str(next(self._numbers)), self._random.random() < 0.5, self._random.randint(2, 20)
         return Call(tag, key, edge, f"model-{model}", anthropic, behaviour, paragraphs)
+
+    def _make(self, call: Call) -> None:
+        """Resolves the edge only now, because on a busy machine a request may have waited for a thread."""
+        if call.edge is self.away:
+            call.edge = self._edges[0]
+        self._clients.make(call)
 
     def any_tenant(self) -> Call:
         """A request of an active key, a key that was just added, or any key, to any model."""
@@ -96,7 +101,7 @@ class Load:
             for number in range(int(seconds * self._rate)):
                 time.sleep(max(0, began + number / self._rate - time.monotonic()))
                 calls.append(draw())
-                pool.submit(self._clients.make, calls[-1])
+                pool.submit(self._make, calls[-1])
         return calls
 
 
@@ -184,6 +189,8 @@ def with_failures(mesh: Cluster, load: Load, seconds: float, verdicts: Verdicts)
     at_edge = [c for c in broken if c.edge.name == "edge-sa" and c.began <= edge_down[1] and c.ended >= edge_down[0]]
     # A stream that the leader was relaying when it was killed cannot go on either.
     relayed = [c for c in broken if c not in at_edge and PLACES[int(c.model.split("-")[1]) % 4] == "relayed"]
+    for call in [c for c in broken if c not in at_edge and c not in relayed][:5]:
+        print(f"  {call.edge.name}, {call.model}: began {call.began - edge_down[0]:+.1f} s from the edge's kill")
     figures = f"{len(at_edge)} at the killed edge, {len(relayed)} relayed, {len(broken)} in all"
     verdicts.check("only requests through a killed node break", len(at_edge) + len(relayed) == len(broken), figures)
     return calls
