@@ -265,7 +265,7 @@ impl NodeMetrics {
     async fn sample_budgets(&self, consensus: &Consensus) {
         let mut seen = BTreeSet::new();
         let is_shown =
-            |row: &LedgerRow| row.open && (is_used(row) || self.budgets.lock().contains(&row.name));
+            |row: &LedgerRow| row.open && (row.is_used() || self.budgets.lock().contains(&row.name));
         for row in ledger_scan::rows(consensus).await.into_iter().filter(is_shown) {
             let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
             // A rolling account has all spending ever, of which only the recent part counts.
@@ -294,12 +294,6 @@ impl NodeMetrics {
         known.difference(&seen).for_each(|gone| self.handles.remove_budget(gone));
         *known = seen;
     }
-}
-
-/// Whether a budget has more than the idle credit that every strict budget has. Lost edges may have left that reserved,
-/// which matters from a twentieth of the limit.
-fn is_used(row: &LedgerRow) -> bool {
-    row.spent > Amount::ZERO || row.corrected != 0 || row.orphaned.0 > row.limit.0 / 20
 }
 
 fn levels(state: &KeySummary) -> KeyLevels {

@@ -10,10 +10,10 @@
 
 mod archive;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use base::{Name, Only, RequestId, Since, TenantName};
+use base::{Name, Only, RequestId, SharedMap, Since, TenantName};
 use serde::{Deserialize, Serialize};
 use wire::idempotency::{
     ClaimConclusion, ClaimHolder, ClaimRequest, ClaimResponse, IdempotencyKey, KEY_LIFETIME, KeyClaim,
@@ -43,10 +43,10 @@ const ARCHIVE_SCAN: usize = 8_192;
 pub(crate) struct ClaimTable<const TENANT: usize = MAX_TENANT_KEYS, const ALL: usize = MAX_TOTAL_KEYS> {
     /// The log clock at the last request. Never decreases.
     clock: LogMs,
-    taken: BTreeMap<IdempotencyKey, ClaimEntry>,
-    taken_by_age: BTreeSet<(LogMs, IdempotencyKey)>,
+    taken: SharedMap<IdempotencyKey, ClaimEntry>,
+    taken_by_age: SharedMap<(LogMs, IdempotencyKey), ()>,
     per_tenant: BTreeMap<TenantName, usize>,
-    released: BTreeSet<RequestId>,
+    released: SharedMap<RequestId, ()>,
     released_by_age: VecDeque<(LogMs, RequestId)>,
     archive: Since<3, Option<ClaimArchive>>,
 }
@@ -95,7 +95,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
 
     /// Removes a batch of the entries that have expired by `now`, oldest first.
     pub(crate) fn sweep(&mut self, now: LogMs) {
-        let expired = self.taken_by_age.iter().take_while(|(since, _)| age(*since, now) >= KEY_LIFETIME);
+        let expired = self.taken_by_age.keys().take_while(|(since, _)| age(*since, now) >= KEY_LIFETIME);
         let expired: Vec<IdempotencyKey> = expired.take(SWEEP_BATCH).map(|(_, key)| key.clone()).collect();
         for key in &expired {
             self.remove(key);
@@ -122,7 +122,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         claim: &KeyClaim,
         boot: &impl Fn(&Name) -> Option<u64>,
     ) -> ClaimResponse {
-        if self.released.contains(&claim.request) {
+        if self.released.contains_key(&claim.request) {
             return ClaimResponse::Concluded;
         }
         if self.taken.get(&claim.key).is_some_and(|taken| age(taken.since, self.clock) >= KEY_LIFETIME) {
@@ -149,7 +149,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         let Some(archive) = self.archive.as_mut().filter(|_archive| self.taken.len() >= ALL - ALL / 5) else {
             return;
         };
-        let finished = self.taken_by_age.iter().take(ARCHIVE_SCAN).filter_map(|(_since, key)| {
+        let finished = self.taken_by_age.keys().take(ARCHIVE_SCAN).filter_map(|(_since, key)| {
             let taken = self.taken.get(key)?;
             Some((key, taken, taken.outcome(self.clock, boot)?))
         });
@@ -181,7 +181,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         if self.taken.get(&claim.key).is_some_and(|taken| taken.holder.request == claim.request) {
             self.remove(&claim.key);
         }
-        if self.released.insert(claim.request) {
+        if self.released.insert(claim.request, ()).is_none() {
             self.released_by_age.push_back((self.clock, claim.request));
             self.evict_releases(self.released_by_age.len().saturating_sub(MAX_RELEASES));
         }
@@ -199,7 +199,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         }
         let holder = ClaimHolder { request, fingerprint, edge: edge.clone(), outcome: None };
         self.per_tenant.insert(key.tenant.clone(), of_tenant + 1);
-        self.taken_by_age.insert((self.clock, key.clone()));
+        self.taken_by_age.insert((self.clock, key.clone()), ());
         self.taken.insert(key, ClaimEntry { holder, since: self.clock, boot });
         ClaimResponse::Granted
     }

@@ -115,8 +115,8 @@ struct BudgetAccounts {
     /// Whether the budget was removed from the configuration. It then grants nothing, but still settles its leases and
     /// retains its spending.
     removed: bool,
-    /// Boxed, because a map has space for eleven values, and most budgets have one account.
-    accounts: BTreeMap<AccountSlot, Box<LedgerAccount>>,
+    /// Shared, because every snapshot and change of configuration clones the state, and a budget may have a million users.
+    accounts: SharedMap<AccountSlot, Box<LedgerAccount>>,
     versions: base::Since<3, versions::BudgetVersions>,
     removal: base::Since<3, compaction::BudgetRemoval>,
 }
@@ -169,7 +169,7 @@ impl Ledger {
                 BudgetAccounts {
                     budget: budget.clone(),
                     removed: false,
-                    accounts: BTreeMap::new(),
+                    accounts: SharedMap::new(),
                     versions: base::Since::default(),
                     removal: base::Since::default(),
                 },
@@ -253,7 +253,7 @@ impl Ledger {
                 if !budget_accounts.has_capacity((charge.budget.user(), open)) {
                     return;
                 }
-                budget_accounts.accounts.entry((charge.budget.user(), open)).or_default();
+                budget_accounts.accounts.get_or_insert_default(&(charge.budget.user(), open));
                 self.record_rate_history(charge.budget);
                 open
             }
@@ -356,7 +356,7 @@ impl BudgetAccounts {
                 .window_end(window)
                 .is_some_and(|end| now.as_millis() >= end.as_millis().saturating_add(SEAL_AFTER_MS))
         };
-        for ((_user, window), account) in &mut self.accounts {
+        for ((_user, window), account) in self.accounts.iter_mut() {
             if over(*window) {
                 account.seal();
             }
@@ -372,7 +372,8 @@ impl BudgetAccounts {
             });
         }
         while self.accounts.values().filter(|account| account.is_sealed()).count() > MAX_SEALED_WINDOWS {
-            self.accounts.pop_first();
+            let Some(oldest) = self.accounts.keys().next().copied() else { break };
+            self.accounts.remove(&oldest);
         }
     }
 }

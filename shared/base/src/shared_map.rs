@@ -124,6 +124,27 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Arc::make_mut(&mut self.root).get_mut(key)
     }
 
+    /// The value of `key`, for writing. A missing key gets the default value.
+    #[expect(clippy::expect_used, clippy::missing_panics_doc, reason = "a missing key is inserted first")]
+    pub fn get_or_insert_default(&mut self, key: &K) -> &mut V
+    where
+        V: Default,
+    {
+        if !self.contains_key(key) {
+            self.insert(key.clone(), V::default());
+        }
+        Arc::make_mut(&mut self.root).get_mut(key).expect("the key is in the map")
+    }
+
+    /// Removes the entries that `is_retained` rejects. Only the nodes on their paths stop being shared.
+    pub fn retain(&mut self, is_retained: impl Fn(&K, &V) -> bool) {
+        let rejected = self.iter().filter(|(key, value)| !is_retained(key, value));
+        let keys: Vec<K> = rejected.map(|(key, _value)| key.clone()).collect();
+        for key in keys {
+            self.remove(&key);
+        }
+    }
+
     /// The entries in key order, for writing. Every node that is visited stops being shared.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         let mut nodes = vec![&mut self.root];

@@ -66,6 +66,21 @@ fn many_keys_expire_a_few_at_a_time_and_each_is_free_on_time() {
 }
 
 #[test]
+fn a_clone_shares_the_keys() {
+    let mut table: ClaimTable = ClaimTable::default();
+    let request = |n| ClaimRequest::Claim(claim(n, n));
+    for n in 0..5_000 {
+        table.apply(LogMs(0), &edge(), &request(n), |_| None);
+    }
+    let copying = allocation_counter::measure(|| {
+        let snapshot = table.clone();
+        table.apply(LogMs(0), &edge(), &request(5_000), |_| None);
+        assert_eq!((snapshot.taken.len(), table.taken.len()), (5_000, 5_001));
+    });
+    assert!(copying.bytes_max < 16_000, "{} bytes", copying.bytes_max);
+}
+
+#[test]
 fn a_large_tenant_leaves_room_for_a_small_one() {
     let mut table = ClaimTable::<100, 10>::default();
     let mut ask = |n| table.apply(LogMs(0), &edge(), &ClaimRequest::Claim(claim(n, n)), |_| None);

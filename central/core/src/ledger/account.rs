@@ -2,9 +2,7 @@
 //!
 //! Totals are stored in addition to the leases (double entry), so that comparing the two detects accounting errors.
 
-use std::collections::BTreeMap;
-
-use base::{Amount, Incarnation, Name, WallMs};
+use base::{Amount, Incarnation, Name, SharedMap, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Budget;
 
@@ -84,13 +82,13 @@ pub(super) struct AccountTotals {
 
 impl AccountTotals {
     /// Known spending, including the write-offs of lost holders, before corrections.
-    fn spent(&self, holders: &BTreeMap<HolderId, Lease>) -> u128 {
+    fn spent(&self, holders: &SharedMap<HolderId, Lease>) -> u128 {
         let lost = holders.values().filter(|holder| holder.lost);
         let written_off: u128 = lost.map(|holder| u128::from(holder.unspent().0)).sum();
         self.settled(holders) + written_off
     }
 
-    fn settled(&self, holders: &BTreeMap<HolderId, Lease>) -> u128 {
+    fn settled(&self, holders: &SharedMap<HolderId, Lease>) -> u128 {
         let settling: u128 = holders.values().map(|h| u128::from(h.spent.0 - h.receipts.0)).sum();
         settling + self.receipts + self.crash + self.overrun + self.unsettled
     }
@@ -100,7 +98,8 @@ impl AccountTotals {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LedgerAccount {
     pub(super) totals: AccountTotals,
-    pub(super) holders: BTreeMap<HolderId, Lease>,
+    /// Most accounts have one lease, and a `BTreeMap` would have space for eleven.
+    pub(super) holders: SharedMap<HolderId, Lease>,
     sealed: bool,
     /// The token bucket of a rolling budget.
     bucket: Option<RollingBucket>,
@@ -156,10 +155,6 @@ impl LedgerAccount {
     fn remove_if_evicted(&mut self, holder_id: &HolderId) {
         if self.holders.get(holder_id).is_some_and(|holder| holder.evicted && holder.is_settled()) {
             self.holders.remove(holder_id);
-            if self.holders.is_empty() {
-                // An emptied map does not free its memory.
-                self.holders = BTreeMap::new();
-            }
         }
     }
 
@@ -345,7 +340,7 @@ impl LedgerAccount {
 
     /// Stops settlement for the window. Credit that no receipt covers counts as spent.
     pub(super) fn seal(&mut self) {
-        for holder in std::mem::take(&mut self.holders).into_values() {
+        for holder in std::mem::take(&mut self.holders).values() {
             let open = holder.granted.saturating_sub(holder.returned).saturating_sub(holder.receipts);
             self.totals.unsettled += u128::from(open.0);
         }

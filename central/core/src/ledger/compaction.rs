@@ -3,8 +3,6 @@
 //! An index lists the accounts in which each incarnation has a lease. Two cursors go round the ledger in bounded steps.
 //! One removes the index's stale entries. The other compacts the accounts of idle users, and drops removed budgets.
 
-use std::ops::Bound;
-
 use base::{BudgetId, Incarnation, SharedMap, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Budget;
@@ -128,8 +126,8 @@ impl Ledger {
         let mut unleased = Vec::new();
         let mut removed = Vec::new();
         for (id, of) in self.budgets.iter_from(&first) {
-            let start = Bound::Included(std::mem::take(&mut from));
-            for (slot, account) in of.accounts.range((start, Bound::Unbounded)) {
+            let start = std::mem::take(&mut from);
+            for (slot, account) in of.accounts.iter_from(&start) {
                 if left == 0 {
                     *cursor = (*id, *slot);
                     return (unleased, removed);

@@ -209,7 +209,7 @@ impl Ledger {
             let holder_id = HolderId::new(edge, incarnation);
             for (id, budget_accounts) in self.budgets.iter_mut() {
                 let mut windows: BTreeMap<WindowId, Amount> = BTreeMap::new();
-                for ((_user, window), account) in &mut budget_accounts.accounts {
+                for ((_user, window), account) in budget_accounts.accounts.iter_mut() {
                     let amount = account.write_off(&holder_id, refund);
                     if amount > Amount::ZERO {
                         let sum = windows.entry(*window).or_default();
@@ -278,7 +278,7 @@ impl BudgetAccounts {
         if !self.has_capacity((user, window)) {
             return Err(DecisionError::TooManyUsers);
         }
-        self.accounts.entry((user, window)).or_default().correct(amount, credit);
+        self.accounts.get_or_insert_default(&(user, window)).correct(amount, credit);
         Ok(window)
     }
 }

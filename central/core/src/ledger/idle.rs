@@ -45,7 +45,7 @@ impl IdleUser {
 impl BudgetAccounts {
     /// The idle users of each window.
     pub(super) fn idle_users(&self) -> impl Iterator<Item = (WindowId, &IdleUsers)> {
-        let shared = self.accounts.range(..(1, WindowId(0)));
+        let shared = self.accounts.iter().take_while(|(slot, _account)| slot.0 == 0);
         shared.filter_map(|(slot, account)| Some((slot.1, account.idle.as_deref()?)))
     }
 
@@ -66,18 +66,18 @@ impl BudgetAccounts {
         if user == 0 {
             return;
         }
-        let mut restored = Vec::new();
-        for (slot, shared) in self.accounts.range_mut(..(1, WindowId(0))) {
-            if let Some(idle) = &mut *shared.idle
+        let restored: Vec<_> = self.idle_accounts(user).collect();
+        for (window, account) in restored {
+            if let Some(shared) = self.accounts.get_mut(&(0, window))
+                && let Some(idle) = &mut *shared.idle
                 && let Some(found) = idle.users.remove(&user)
             {
                 idle.spent -= u128::from(found.spent.0);
                 idle.totals.granted -= u128::from(found.reserved.0);
                 idle.totals.unsettled -= u128::from(found.reserved.0);
-                restored.push(((user, slot.1), Box::new(found.account())));
+                self.accounts.insert((user, window), Box::new(account));
             }
         }
-        self.accounts.extend(restored);
     }
 
     /// Compacts a user's account that has no lease, unless something would be lost.
@@ -96,7 +96,7 @@ impl BudgetAccounts {
         let totals = account.totals;
         let own = account.own_amounts();
         let compacted = IdleUser { spent: saturating_amount(own.spent.unsigned_abs()), reserved: own.held };
-        let idle = self.accounts.entry((0, window)).or_default().idle.get_or_insert_default();
+        let idle = self.accounts.get_or_insert_default(&(0, window)).idle.get_or_insert_default();
         if idle.users.len() >= MAX_IDLE_USERS {
             return;
         }

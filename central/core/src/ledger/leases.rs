@@ -74,7 +74,7 @@ impl Ledger {
         let accounts = budget_accounts.flat_map(move |budget_accounts| {
             let windows = budget_accounts
                 .accounts
-                .range((user, WindowId::default())..)
+                .iter_from(&(user, WindowId::default()))
                 .take_while(move |(slot, _)| slot.0 == user);
             windows.map(move |(slot, account)| (*slot, budget_accounts, account))
         });

@@ -167,7 +167,7 @@ impl Ledger {
                 continue;
             };
             let is_rolling = matches!(of.budget.window, Window::Rolling { .. });
-            let account = of.accounts.entry(slot).or_default();
+            let account = of.accounts.get_or_insert_default(&slot);
             if account.is_sealed() {
                 continue;
             }
@@ -188,7 +188,7 @@ impl LedgerAccount {
     /// Raises a lease to a record's counters. Returns the amount by which the account's spending grew.
     fn adopt(&mut self, holder_id: &HolderId, record: &LeaseRecord) -> Amount {
         let before = self.spent();
-        let lease = self.holders.entry(holder_id.clone()).or_default();
+        let lease = self.holders.get_or_insert_default(holder_id);
         let granted = lease.granted.max(lease.returned.saturating_add(record.leased));
         let outstanding = granted.saturating_sub(lease.returned);
         let spent = lease.spent.max(record.spent.min(outstanding));

@@ -229,8 +229,8 @@ impl BudgetAccounts {
 
     /// Records a holder's demand, unless a later row has already arrived.
     fn record_demand(&mut self, slot: AccountSlot, holder_id: &HolderId, row: &CreditReportRow, now: WallMs) {
-        let account = self.accounts.entry(slot).or_default();
-        let holder = account.holders.entry(holder_id.clone()).or_default();
+        let account = self.accounts.get_or_insert_default(&slot);
+        let holder = account.holders.get_or_insert_default(holder_id);
         if row.sequence < holder.sequence {
             return;
         }

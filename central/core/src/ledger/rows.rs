@@ -1,7 +1,6 @@
 //! The ledger's balance check for operators: one row per budget and window, each of which must balance.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use base::{Amount, BudgetId, Name, Unit, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
@@ -128,13 +127,11 @@ impl Ledger {
         let budgets = self.budgets.iter_from(&first.or(only).unwrap_or_default());
         let budgets = budgets.take_while(move |(id, _accounts)| only.is_none_or(|only| **id == only));
         budgets.flat_map(move |(id, budget_accounts)| {
-            let from = match slot {
-                Some(slot) if first == Some(*id) => Bound::Excluded(slot),
-                Some(_) | None => Bound::Unbounded,
-            };
+            let last_read = slot.filter(|_slot| first == Some(*id));
             budget_accounts
                 .accounts
-                .range((from, Bound::Unbounded))
+                .iter_from(&last_read.unwrap_or_default())
+                .skip_while(move |(slot, _account)| Some(**slot) == last_read)
                 .map(move |(slot, account)| ((*id, *slot), budget_accounts, &**account))
         })
     }
@@ -147,8 +144,7 @@ impl Ledger {
     pub fn has_reserved_account(&self, budget: BudgetId, now: WallMs, max_accounts: usize) -> bool {
         self.accounts_after(Some(budget), None).take(max_accounts).any(|((_budget, slot), all, account)| {
             let balance = row(all, slot, true, account, &self.edges, self.clock);
-            balance.orphaned.0 > balance.limit.0 / 20
-                && all.budget.window_end(slot.1).is_none_or(|end| now < end)
+            balance.has_much_reserved() && all.budget.window_end(slot.1).is_none_or(|end| now < end)
         })
     }
 
@@ -163,6 +159,17 @@ impl Ledger {
 }
 
 impl LedgerRow {
+    /// Whether the window has more than the idle credit that every strict budget gets.
+    #[must_use]
+    pub const fn is_used(&self) -> bool {
+        self.spent.0 > 0 || self.corrected != 0 || self.has_much_reserved()
+    }
+
+    /// Lost edges leave their idle credit reserved, which matters from a twentieth of the limit.
+    const fn has_much_reserved(&self) -> bool {
+        self.orphaned.0 > self.limit.0 / 20
+    }
+
     /// Turns the row of the account that holds idle users into their sum.
     fn set_idle_users(&mut self, idle: &IdleUsers, budget: &wire::catalog::Budget) {
         self.accounts = idle.users.len() as u64;

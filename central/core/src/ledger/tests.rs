@@ -266,6 +266,40 @@ fn the_reserved_credit_of_one_user_among_many_is_found_until_the_window_ends() {
 }
 
 #[test]
+fn a_leased_user_takes_little_memory_and_a_write_after_a_clone_copies_few_users() {
+    let mut ledger = ledger_with(100, Window::Total);
+    ledger.set_budget(&Budget {
+        scope: BudgetScope::EachUser("acme".parse().unwrap(), None),
+        ..budget(100, Window::Total)
+    });
+    let leasing = allocation_counter::measure(|| {
+        for user in 1..=2_000 {
+            of_user(&mut ledger, user, row(0, 0, 10)).unwrap();
+        }
+    });
+    let snapshot = ledger.clone();
+    let writing = allocation_counter::measure(|| {
+        of_user(&mut ledger, 1_000, row(5, 0, 10)).unwrap();
+    });
+    assert_eq!((balanced(&snapshot).spent, balanced(&ledger).spent), (Amount(0), Amount(5)));
+    let per_user = leasing.bytes_current / 2_000;
+    let copied = writing.bytes_current;
+    assert!(per_user < 600 && copied < 16_000, "{per_user} bytes for each user, and {copied} copied");
+}
+
+#[test]
+fn a_window_is_used_once_it_has_spending_or_a_correction_or_much_reserved_credit() {
+    let mut ledger = ledger_with(100, Window::Total);
+    ask(&mut ledger, "a", NOON, row(0, 0, 10));
+    let idle = balanced(&ledger);
+    assert!(!idle.is_used());
+    assert!(LedgerRow { spent: Amount(1), ..idle.clone() }.is_used());
+    assert!(LedgerRow { corrected: -1, ..idle.clone() }.is_used());
+    assert!(!LedgerRow { orphaned: Amount(5), ..idle.clone() }.is_used());
+    assert!(LedgerRow { orphaned: Amount(6), ..idle }.is_used());
+}
+
+#[test]
 fn a_user_of_a_window_that_ended_is_forgotten_once_all_is_settled() {
     let mut ledger = ledger_with(10, Window::Hour);
     ledger.set_budget(&Budget {

@@ -47,7 +47,7 @@ impl Ledger {
             if let TransferSide::ReceivedAnew { sequence } = side {
                 account.restart_lease(holder_id, sequence);
             }
-            account.holders.entry(holder_id.clone()).or_default().evicted = false;
+            account.holders.get_or_insert_default(holder_id).evicted = false;
             account.grant(holder_id, amount);
             account.add_in_transit(-i128::from(amount.0), clock);
             self.index_lease(holder_id, budget, window);
@@ -94,7 +94,7 @@ impl LedgerAccount {
     /// Sets a lease's counters to zero, like those of an edge that has evicted the account. Spending whose receipts are
     /// still on their way becomes reserved, since they will be charged to the new credit.
     fn restart_lease(&mut self, holder_id: &HolderId, sequence: u64) {
-        let lease = self.holders.entry(holder_id.clone()).or_default();
+        let lease = self.holders.get_or_insert_default(holder_id);
         self.totals.unsettled += u128::from(lease.spent.0 - lease.receipts.0);
         lease.granted = lease.unspent();
         lease.spent = Amount::ZERO;

@@ -55,7 +55,7 @@ impl Ledger {
         let open = accounts.open_window(self.now);
         let count = max_accounts.saturating_add(1);
         let mut slots: Vec<AccountSlot> =
-            accounts.accounts.range(from..).map(|(slot, _account)| *slot).take(count).collect();
+            accounts.accounts.iter_from(&from).map(|(slot, _account)| *slot).take(count).collect();
         for (window, idle) in accounts.idle_users() {
             let of_idle = idle.users.iter_from(&from.0).map(|(user, _amounts)| (*user, window));
             slots.extend(of_idle.filter(|slot| *slot >= from).take(count));

@@ -128,7 +128,7 @@ impl Ledger {
         let amounts = self.inherited(newest, slot);
         let of = self.accounts_of(id).filter(|of| of.has_capacity(slot))?;
         if amounts != InheritedAmounts::default() {
-            *of.accounts.entry(slot).or_default().inherited = Some(Box::new(amounts));
+            *of.accounts.get_or_insert_default(&slot).inherited = Some(Box::new(amounts));
         } else {
             *of.accounts.get_mut(&slot)?.inherited = None;
         }
@@ -141,7 +141,8 @@ impl Ledger {
             let is_comparable = |of: &&BudgetAccounts| of.removed && of.budget.unit == newest.budget.unit;
             let Some(of) = self.budgets.get(&version.id).filter(is_comparable) else { continue };
             sum.add(InheritedAmounts { spent: version.of_all_users, ..InheritedAmounts::default() });
-            let accounts = of.accounts.range((user, WindowId(0))..=(user, WindowId(u64::MAX)));
+            let accounts =
+                of.accounts.iter_from(&(user, WindowId(0))).take_while(|(slot, _account)| slot.0 == user);
             for (_slot, account) in accounts.filter(|(slot, _account)| of.counts_in(slot.1, open, self.now)) {
                 sum.add(self.amounts_of(&of.budget, account));
             }
@@ -182,7 +183,7 @@ impl Ledger {
         let slot = (user, WindowId(0));
         let new =
             self.accounts_of(account).filter(|new| new.budget.unit == unit && new.has_capacity(slot))?;
-        new.accounts.entry(slot).or_default().restart_bucket(roll, used, clock);
+        new.accounts.get_or_insert_default(&slot).restart_bucket(roll, used, clock);
         Some(())
     }
 }

@@ -84,6 +84,8 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
             Self::Leaf(entries) => match search(entries, &key) {
                 Ok(at) => entries.get_mut(at).map(|(_key, old)| std::mem::replace(old, value)),
                 Err(at) => {
+                    // Leaves are short, and many maps have a single entry.
+                    entries.reserve_exact(1);
                     entries.insert(at, (key, value));
                     None
                 }
@@ -143,7 +145,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         match self {
             Self::Leaf(entries) => {
                 let (_key, value) = entries.remove(search(entries, key).ok()?);
-                if entries.len() < entries.capacity() / 4 {
+                if entries.len() <= entries.capacity() / 2 {
                     entries.shrink_to_fit();
                 }
                 Some(value)

@@ -27,6 +27,10 @@ proptest! {
                 }
             }
             map.get_mut(&count).into_iter().chain(model.get_mut(&count)).for_each(|value| *value += 1);
+            *map.get_or_insert_default(&first) += 1;
+            *model.entry(first).or_default() += 1;
+            map.retain(|key, _value| key % 16 != count % 16);
+            model.retain(|key, _value| key % 16 != count % 16);
             prop_assert!(map.iter().eq(&model) && old_map.iter().eq(&old_model));
             prop_assert!(map.iter_from(&count).eq(model.range(count..)));
             prop_assert_eq!((map.len(), map.get(&first)), (model.len(), model.get(&first)));
