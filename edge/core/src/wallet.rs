@@ -264,13 +264,13 @@ impl Wallet {
     }
 
     /// For each budget's open window: credit leased (granted minus returned), spent and held. Includes only end users
-    /// that are still tracked, and leaves out the idle credit of budgets that have had no call.
+    /// that are still tracked, and leaves out idle and renewed credit until its first call.
     pub fn totals(&self) -> impl Iterator<Item = (BudgetId, [Amount; 3])> {
         let mut sums: BTreeMap<BudgetId, [Amount; 3]> = BTreeMap::new();
         for (id, state) in &self.budgets {
             let Some((_window, account)) = state.open() else { continue };
             // The demand includes a hold of the fast path only from the next tick.
-            if state.demand.last_call().is_none() && account.spent().max(account.held()) == Amount::ZERO {
+            if !state.demand.has_had_call() && account.spent().max(account.held()) == Amount::ZERO {
                 continue;
             }
             let leased = account.unspent().saturating_add(account.spent());

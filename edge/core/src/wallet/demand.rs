@@ -150,6 +150,11 @@ impl BudgetDemand {
         self.inherited.get_or_insert((amount, now));
     }
 
+    /// Whether a call has arrived at this process.
+    pub(super) const fn has_had_call(&self) -> bool {
+        self.noticed.is_some()
+    }
+
     /// The time from which standing credit is retained: the last call, or the start of the inheritance.
     pub(super) fn last_call(&self) -> Option<Mono> {
         self.noticed.or_else(|| self.inherited.map(|(_amount, since)| since))

@@ -160,17 +160,17 @@ impl CallMetrics {
         let balances: BTreeMap<_, _> =
             budgets.into_iter().filter(|(_id, amounts)| *amounts != [Amount::ZERO; 3]).collect();
         for budget in snapshot.budgets().values() {
-            if balances.contains_key(&budget.id) || recalls.contains_key(&budget.id) {
+            if let Some(recalls) = recalls.get(&budget.id) {
+                let of = (budget.scope.level(), budget.unit);
+                self.edge.recalls.record_recalls(of, recalls.times, recalls.credit);
+            }
+            if balances.contains_key(&budget.id) {
                 shown.insert(budget.name.clone());
             } else if !shown.contains(&budget.name) {
                 continue;
             }
             let [granted, spent, held] = balances.get(&budget.id).copied().unwrap_or_default();
             self.edge.budget(&budget.name).set(granted, spent, held);
-            if let Some(recalls) = recalls.get(&budget.id) {
-                let of = (budget.scope.level(), budget.unit);
-                self.edge.recalls.record_recalls(of, recalls.times, recalls.credit);
-            }
         }
     }
 

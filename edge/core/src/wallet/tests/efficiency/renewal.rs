@@ -98,6 +98,18 @@ fn a_restart_at_format_level_1_returns_all_credit() {
     assert_eq!(world.ledger.check()[0].outstanding, Amount::ZERO);
 }
 
+#[test]
+fn renewed_credit_is_in_the_totals_only_from_the_next_call() {
+    let mut world = idle_after_one_call();
+    world.restart();
+    world.begin_incarnation(2);
+    assert!(world.edges[0].unspent() > 0);
+    assert_eq!(world.edges[0].wallet.totals().count(), 0);
+    world.call(0, Call { cost: 0, ..CALL });
+    world.run(6_000);
+    assert_eq!(world.edges[0].wallet.totals().count(), 1);
+}
+
 fn idle_after_one_call() -> World {
     let mut world = World::new(100_000, &[100, 10]);
     world.call(0, CALL);
