@@ -61,6 +61,7 @@ mod utilization;
 mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use base::{BudgetId, Era, Incarnation, Name, SharedMap, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
@@ -100,7 +101,7 @@ pub struct Ledger {
     budgets: SharedMap<BudgetId, BudgetAccounts>,
     edges: BTreeMap<Name, EdgeIncarnations>,
     /// Operators' decisions, oldest first.
-    decisions: VecDeque<DecisionRecord>,
+    decisions: VecDeque<Arc<DecisionRecord>>,
     /// Crashes that were charged, oldest first.
     crashes: base::Since<2, VecDeque<CrashRecord>>,
     recovery: base::Since<2, recovery::LedgerRecovery>,
@@ -356,8 +357,13 @@ impl BudgetAccounts {
                 .window_end(window)
                 .is_some_and(|end| now.as_millis() >= end.as_millis().saturating_add(SEAL_AFTER_MS))
         };
-        for ((_user, window), account) in self.accounts.iter_mut() {
-            if over(*window) {
+        // A write copies an account that a snapshot shares, so only those that change are written.
+        let due = self.accounts.iter().filter(|((_user, window), account)| {
+            over(*window) && !(account.is_sealed() && account.holders.is_empty())
+        });
+        let slots: Vec<AccountSlot> = due.map(|(slot, _account)| *slot).collect();
+        for slot in slots {
+            if let Some(account) = self.accounts.get_mut(&slot) {
                 account.seal();
             }
         }

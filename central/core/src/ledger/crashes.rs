@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::{Amount, BudgetId, Incarnation, Name, NanoUsd, WallMs, WindowId};
+use base::{Amount, BudgetId, Incarnation, Name, NanoUsd, SharedMap, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::ledger::Receipt;
 
@@ -34,7 +34,7 @@ pub struct CrashRecord {
     /// Time of the last refund.
     pub refunded: Option<WallMs>,
     /// Charges that were not refunded, each in its budget's unit.
-    charges: BTreeMap<(BudgetId, WindowId), Amount>,
+    charges: SharedMap<(BudgetId, WindowId), Amount>,
 }
 
 impl CrashRecord {
@@ -56,14 +56,14 @@ impl Ledger {
         let crashes = &mut self.crashes.0;
         if !crashes.iter().rev().any(|crash| crash.of == *of) {
             let of = of.clone();
-            let charges = BTreeMap::new();
+            let charges = SharedMap::new();
             crashes.push_back(CrashRecord { of, at, receipts: 0, cost: NanoUsd(0), refunded: None, charges });
         }
         let Some(crash) = crashes.iter_mut().rev().find(|crash| crash.of == *of) else { return };
         crash.receipts = crash.receipts.saturating_add(1);
         crash.cost = crash.cost.saturating_add(receipt.cost);
         for charge in &receipt.charges {
-            let sum = crash.charges.entry((charge.budget, charge.window)).or_default();
+            let sum = crash.charges.get_or_insert_default(&(charge.budget, charge.window));
             *sum = sum.saturating_add(charge.amount).saturating_add(charge.overrun);
         }
     }
@@ -104,7 +104,7 @@ impl Ledger {
             crash.refunded = Some(at);
         }
         let mut credited: BTreeMap<(BudgetId, WindowId), Amount> = BTreeMap::new();
-        for ((account, window), charged) in charges {
+        for (&(account, window), &charged) in &charges {
             let Some(budget_accounts) = self.accounts_of(account) else { continue };
             // A charge without credit went to the window that was open when its receipt arrived.
             let window =

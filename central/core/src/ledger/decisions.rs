@@ -9,6 +9,7 @@
 //! After a refund they become a debt that is charged before any new grant. Nothing is charged twice.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use base::{Amount, BudgetId, Incarnation, Name, Only, UserHash, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
@@ -123,7 +124,7 @@ pub enum DecisionError {
 impl Ledger {
     /// The retained decisions, oldest first.
     pub fn decisions(&self) -> impl DoubleEndedIterator<Item = &DecisionRecord> {
-        self.decisions.iter()
+        self.decisions.iter().map(Arc::as_ref)
     }
 
     /// Looks up a budget, even if it was removed.
@@ -155,7 +156,7 @@ impl Ledger {
         at: WallMs,
         decision: &Decision,
     ) -> Result<DecisionRecord, DecisionError> {
-        if let Some(known) = self.decisions.iter().find(|decided| decided.decision.id == decision.id) {
+        if let Some(known) = self.decisions().find(|decided| decided.decision.id == decision.id) {
             return Ok(known.clone());
         }
         let rows = match &decision.kind {
@@ -171,7 +172,7 @@ impl Ledger {
             DecisionKind::RefundCrash(Only(of)) => self.refund_crash(at, of)?,
         };
         let decided = DecisionRecord { at: self.now.max(at), decision: decision.clone(), rows };
-        self.decisions.push_back(decided.clone());
+        self.decisions.push_back(Arc::new(decided.clone()));
         if self.decisions.len() > MAX_DECISIONS {
             self.decisions.pop_front();
         }

@@ -159,7 +159,7 @@ impl Ledger {
 }
 
 impl LedgerRow {
-    /// Whether the window has more than the idle credit that every strict budget gets.
+    /// Whether the window has spending, a correction or much reserved credit. Every strict budget has grants, used or not.
     #[must_use]
     pub const fn is_used(&self) -> bool {
         self.spent.0 > 0 || self.corrected != 0 || self.has_much_reserved()

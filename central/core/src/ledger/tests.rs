@@ -277,8 +277,16 @@ fn a_leased_user_takes_little_memory_and_a_write_after_a_clone_copies_few_users(
             of_user(&mut ledger, user, row(0, 0, 10)).unwrap();
         }
     });
-    let snapshot = ledger.clone();
+    let crashed = super::IncarnationId { edge: name("b"), incarnation: FIRST };
+    let mut receipt = batch(0, &[(1, 0)]).receipts[0].clone();
+    for user in 1..=2_000 {
+        receipt.charges[0].budget = BUDGET.of_user(user);
+        ledger.record_crash(at(NOON), &crashed, &receipt);
+    }
+    let mut snapshot = Ledger::default();
     let writing = allocation_counter::measure(|| {
+        snapshot = ledger.clone();
+        ledger.report(when(NOON + super::SWEEP_INTERVAL_MS), &[]);
         of_user(&mut ledger, 1_000, row(5, 0, 10)).unwrap();
     });
     assert_eq!((balanced(&snapshot).spent, balanced(&ledger).spent), (Amount(0), Amount(5)));

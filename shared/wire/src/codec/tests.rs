@@ -147,6 +147,14 @@ fn the_decoded_size_is_what_the_decoder_counts() {
 }
 
 #[test]
+fn a_shared_map_without_values_has_the_bytes_of_a_btree_set() {
+    let shared: base::SharedMap<u32, ()> = (0..300).map(|key| (key, ())).collect();
+    let bytes = encode(&(0..300).collect::<std::collections::BTreeSet<u32>>()).unwrap();
+    assert_eq!(encode(&shared).unwrap(), bytes);
+    assert_eq!(decode(&bytes), Ok(shared));
+}
+
+#[test]
 fn a_shared_map_has_the_bytes_of_a_btree_map() {
     let entries = || (0..300_u32).map(|key| (key, key.to_string()));
     let shared: base::SharedMap<_, _> = entries().collect();
