@@ -18,6 +18,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
+const UNMIGRATED: Schema = Schema { migrations: &[], ..client::SCHEMA };
 const MIGRATED: Schema = Schema {
     migrations: &[
         Migration { level: 2, min_version: 1, suffix: "", columns: &[("a", "UInt64"), ("b", "String")] },
@@ -500,7 +501,7 @@ async fn receipts_wait_for_a_release_that_knows_the_table() {
     bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
     let sink = (options(&one, at).await, None);
     let (mut exporter, _status) = new_exporter(&one.host, &consensus, &usage, sink);
-    exporter.client.schema = Schema { migrations: &[], ..MIGRATED };
+    exporter.client.schema = UNMIGRATED;
     let refusal = exporter.step().await.map(drop).unwrap_err().to_string();
     assert!(
         refusal.contains("receipts has schema version 4") && refusal.ends_with("upgrade this node"),
@@ -549,7 +550,7 @@ async fn at_clickhouse_the_export_and_its_view_are_migrated_while_older_leaders_
         password: None,
         ..options(&one, SocketAddr::from(([127, 0, 0, 1], 1))).await
     };
-    for (n, schema) in [client::SCHEMA, MIGRATED, client::SCHEMA].into_iter().enumerate() {
+    for (n, schema) in [UNMIGRATED, MIGRATED, UNMIGRATED].into_iter().enumerate() {
         bill(consensus.clone(), format!("edge-{n}").parse().unwrap(), 1, 10).await;
         let (mut exporter, _status) = new_exporter(&one.host, &consensus, &usage, (config.clone(), None));
         exporter.client.schema = schema;
