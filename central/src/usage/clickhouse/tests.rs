@@ -18,7 +18,6 @@ use http::{HeaderMap, Request, Response, StatusCode};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-const UNMIGRATED: Schema = Schema { migrations: &[], ..client::SCHEMA };
 const MIGRATED: Schema = Schema {
     migrations: &[
         Migration { level: 2, min_version: 1, suffix: "", columns: &[("a", "UInt64"), ("b", "String")] },
@@ -501,7 +500,7 @@ async fn receipts_wait_for_a_release_that_knows_the_table() {
     bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
     let sink = (options(&one, at).await, None);
     let (mut exporter, _status) = new_exporter(&one.host, &consensus, &usage, sink);
-    exporter.client.schema = UNMIGRATED;
+    exporter.client.schema = Schema { migrations: &[], ..MIGRATED };
     let refusal = exporter.step().await.map(drop).unwrap_err().to_string();
     assert!(
         refusal.contains("receipts has schema version 4") && refusal.ends_with("upgrade this node"),
@@ -542,7 +541,11 @@ async fn a_row_has_the_columns_of_version_1_and_those_of_the_migrations() {
 async fn at_clickhouse_the_export_and_its_view_are_migrated_while_older_leaders_keep_exporting() {
     let one = SingleNode::new().await;
     let (consensus, usage, _writing) = one.start().await;
-    consensus.propose(Command::RaiseLevel { to: 3 }).await.unwrap();
+    consensus.propose(Command::RaiseLevel { to: one.host.formats().supported() }).await.unwrap();
+    // A later release has this one's migrations first.
+    let migrations = client::SCHEMA.migrations.iter().chain(MIGRATED.migrations);
+    let migrations: Vec<_> = migrations.map(|migration| Migration { ..*migration }).collect();
+    let later = Schema { migrations: migrations.leak(), ..client::SCHEMA };
     let config = ClickHouseConfig {
         url: crate::usage::clickhouse_store::tests::server().parse().unwrap(),
         table: format!("export_{}", one.host.random_u64()),
@@ -550,7 +553,7 @@ async fn at_clickhouse_the_export_and_its_view_are_migrated_while_older_leaders_
         password: None,
         ..options(&one, SocketAddr::from(([127, 0, 0, 1], 1))).await
     };
-    for (n, schema) in [UNMIGRATED, MIGRATED, UNMIGRATED].into_iter().enumerate() {
+    for (n, schema) in [client::SCHEMA, later, client::SCHEMA].into_iter().enumerate() {
         bill(consensus.clone(), format!("edge-{n}").parse().unwrap(), 1, 10).await;
         let (mut exporter, _status) = new_exporter(&one.host, &consensus, &usage, (config.clone(), None));
         exporter.client.schema = schema;
@@ -559,5 +562,5 @@ async fn at_clickhouse_the_export_and_its_view_are_migrated_while_older_leaders_
     let query = format!("SELECT count(), sum(a + c) FROM {}_once FORMAT TabSeparated", config.table);
     let server = ClickHouseServer::new(&one.host, config, None);
     assert_eq!(server.post("/", query.into(), 1_024).await.unwrap(), "30\t0\n");
-    assert_eq!(MIGRATED.read(&server).await.unwrap().version, 3);
+    assert_eq!(later.read(&server).await.unwrap().version, client::SCHEMA.newest_version() + 2);
 }
