@@ -20,11 +20,7 @@ fi
 # Zig does not know the target's name among the default flags of the `cc` crate.
 export CRATE_CC_NO_DEFAULTS=1
 export CC_aarch64_apple_darwin="$zig/cc" AR_aarch64_apple_darwin="$zig/ziglang/zig ar"
-# Zig takes a processor's name where Clang takes an architecture's.
-cat >"$zig/cc" <<'EOF'
-#!/usr/bin/env bash
-exec "${0%/*}/ziglang/zig" cc -target aarch64-macos -g0 -fno-sanitize=undefined "${@/#-march=armv8*/-mcpu=apple_m1}"
-EOF
+printf '#!/bin/sh\nexec "%s" cc -target aarch64-macos -g0 -fno-sanitize=undefined "$@"\n' "$zig/ziglang/zig" >"$zig/cc"
 chmod +x "$zig/cc"
 
 export CARGO_BUILD_TARGET=$target
