@@ -1,4 +1,4 @@
-//! Measures a request from its [view](crate::view), without parsing it into a call.
+//! Measures a request from its [view], without parsing it into a call.
 //!
 //! The measurements bound the input at a model of any API. Every byte counts unless it is recognized as media, so an
 //! unknown field cannot lower a bound.
