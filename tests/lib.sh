@@ -136,7 +136,11 @@ spawn() {
     mkdir -p "$work/home"
     env -i HOME="$work/home" PATH="$PATH" LANG=C.UTF-8 DO_NOT_TRACK=1 HF_HUB_OFFLINE=1 "${@:2}" </dev/null &>>"$work/$1.log" &
     track "$1"
+    await has_executed "$1"
 }
+
+# Until the forked shell executes its command, it may still have this script's handler of SIGTERM, and would lose that signal.
+has_executed() { ! cmp -s "/proc/$$/cmdline" "/proc/${pids[$1]}/cmdline"; }
 
 has_exited() { ! kill -0 "${pids[$1]}" 2>/dev/null; }
 
