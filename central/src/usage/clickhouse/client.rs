@@ -44,7 +44,7 @@ pub(super) struct ClickHouseClient {
     server: ClickHouseServer,
     pub(super) schema: Schema,
     migration_attempts: MigrationAttempts,
-    /// Whether the table was created or upgraded since this node became the leader.
+    /// Whether the table and its view were created or upgraded since this node became the leader.
     is_created: bool,
     /// Whether the server supports insert deduplication tokens.
     supports_dedup_tokens: bool,
@@ -81,17 +81,21 @@ impl ClickHouseClient {
         self.lacks_columns |= state.version < self.schema.newest_version();
         if self.schema.is_due(state.version, level) || self.is_view_stale(&state) {
             let mut attempts = std::mem::take(&mut self.migration_attempts);
-            attempts.run(&self.host, Box::pin(self.migrate(level))).await;
+            attempts.run(&self.host.clone(), Box::pin(self.migrate(level))).await;
             self.migration_attempts = attempts;
         }
         Ok(())
     }
 
-    async fn migrate(&self, level: u16) -> Result<(), ClickHouseError> {
+    async fn migrate(&mut self, level: u16) -> Result<(), ClickHouseError> {
         self.schema.migrate(&self.server, level).await?;
         match self.execute(REPLACE_VIEW).await {
             Err(ClickHouseError::Refused { message, .. }) if message.starts_with(SYNTAX_ERROR) => {
-                self.recreate_view().await
+                // A failure or timeout after the view is dropped leaves its creation to the next batch.
+                self.is_created = false;
+                self.recreate_view().await?;
+                self.is_created = true;
+                Ok(())
             }
             result => result,
         }

@@ -56,8 +56,8 @@ struct Table {
     /// The table's columns, of those of version 1 only `place`, and the view's.
     columns: BTreeSet<String>,
     view_columns: BTreeSet<String>,
-    /// Whether the connection breaks after the next `ALTER`.
-    loses_alter_response: bool,
+    /// The connection breaks after the next statement that contains this text.
+    loses_response_to: Option<&'static str>,
     /// The settings of the last request.
     settings: String,
 }
@@ -124,14 +124,18 @@ impl Server {
         if statement.starts_with("CREATE TABLE") {
             table.columns.insert("place".to_owned());
         }
-        if statement.starts_with("CREATE OR REPLACE VIEW") {
+        if statement.starts_with("DROP TABLE") {
+            table.view_columns.clear();
+        }
+        let creates_view = statement.starts_with("CREATE VIEW") && table.view_columns.is_empty();
+        if creates_view || statement.starts_with("CREATE OR REPLACE VIEW") {
             table.view_columns = table.columns.clone();
         }
         for added in statement.split("ADD COLUMN `").skip(1) {
             let is_new = table.columns.insert(added.split('`').next().unwrap().to_owned());
             assert!(is_new, "{statement}");
         }
-        if statement.contains("ADD COLUMN `") && std::mem::take(&mut table.loses_alter_response) {
+        if table.loses_response_to.take_if(|text| statement.contains(*text)).is_some() {
             return Err(std::io::Error::other("broken"));
         }
         Ok(())
@@ -447,7 +451,7 @@ async fn each_migration_is_applied_once_at_its_level_although_responses_are_lost
 
     // An administrator has added one of the columns.
     server.table.lock().columns.insert("b".to_owned());
-    server.table.lock().loses_alter_response = true;
+    server.table.lock().loses_response_to = Some("ADD COLUMN `");
     client.prepare(3).await.unwrap();
     assert_eq!(server.migrations().len(), 1);
     for _leader in 0..2 {
@@ -465,6 +469,23 @@ async fn each_migration_is_applied_once_at_its_level_although_responses_are_lost
     // A leader has died between the table and the view.
     server.table.lock().view_columns.remove("c");
     client.reset();
+    client.prepare(3).await.unwrap();
+    assert!(server.table.lock().view_columns.contains("c"));
+}
+
+#[tokio::test]
+async fn the_view_returns_at_clickhouse_18_if_a_migration_stops_after_dropping_it() {
+    let one = SingleNode::new().await;
+    let (server, at, _accepting) = Server::start(&one.host).await;
+    server.table.lock().is_version_18 = true;
+    let mut client = ClickHouseClient::new(&one.host, options(&one, at).await, None);
+    client.schema = MIGRATED;
+    client.prepare(1).await.unwrap();
+    assert!(server.table.lock().view_columns.contains("place"));
+
+    server.table.lock().loses_response_to = Some("DROP TABLE");
+    client.prepare(3).await.unwrap();
+    assert!(server.table.lock().view_columns.is_empty());
     client.prepare(3).await.unwrap();
     assert!(server.table.lock().view_columns.contains("c"));
 }
