@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Loads a mesh lightly for three hours, and measures how fast each node's memory grows in the last third.
+"""Loads a mesh lightly for three hours, and measures how much each node's memory grew in the last hour.
 
     tests/bench/soak.py target/release/portolan --samples soak.csv
 
@@ -16,6 +16,7 @@ import csv
 import functools
 import itertools
 import json
+import math
 import os
 import random
 import re
@@ -24,6 +25,7 @@ import statistics
 import time
 import uuid
 from collections import Counter
+from collections.abc import Iterable
 from contextlib import closing
 from dataclasses import astuple, dataclass, fields
 from pathlib import Path
@@ -206,11 +208,20 @@ def soak(mesh: Mesh, traffic: Traffic, options: argparse.Namespace) -> list[Samp
     return samples
 
 
-def growth_mb_per_hour(samples: list[Sample]) -> float:
-    """The Theil-Sen slope of anonymous memory, which ignores short peaks. The rest is the executable's pages."""
-    pairs = itertools.combinations(samples, 2)
+def growth_mb_per_hour(pairs: Iterable[tuple[Sample, Sample]]) -> float:
+    """The median slope of anonymous memory, which ignores short peaks. The rest is the executable's pages."""
     kib_per_s = statistics.median((b.anonymous_kib - a.anonymous_kib) / (b.second - a.second) for a, b in pairs)
     return kib_per_s * 1024 * 3600 / 1e6
+
+
+def pair_with_hour_before(samples: list[Sample]) -> list[tuple[Sample, Sample]]:
+    """Pairs each sample of the last quarter hour with the one an hour earlier, or half the run if that is shorter.
+
+    End users' accounts accumulate in each hourly window and are freed at its end, so a slope within an hour shows that
+    cycle instead of growth.
+    """
+    lag = min(3600 // ROUND_S, len(samples) // 2)
+    return list(zip(samples, samples[lag:], strict=False))[-math.ceil(lag / 4) :]
 
 
 def judge(samples: list[Sample], verdicts: Verdicts) -> None:
@@ -219,8 +230,10 @@ def judge(samples: list[Sample], verdicts: Verdicts) -> None:
     middle = samples[-2 * third : -third]
     last = samples[-third:]
     end = samples[-1]
-    note = f"{growth_mb_per_hour(middle):.1f} in the second third; {end.resident_kib // 1024} MiB at the end"
-    figure(f"growth of {end.node}", growth_mb_per_hour(last), "MB an hour", "<=", MAX_MB_PER_HOUR, note)
+    growth = growth_mb_per_hour(pair_with_hour_before(samples))
+    slope = growth_mb_per_hour(itertools.combinations(last, 2))
+    note = f"a slope of {slope:.1f} within the last third; {end.resident_kib // 1024} MiB at the end"
+    figure(f"growth of {end.node}", growth, "MB an hour", "<=", MAX_MB_PER_HOUR, note)
     for count, slack in SLACK.items():
         before = statistics.median_low(getattr(sample, count) for sample in middle)
         after = statistics.median_low(getattr(sample, count) for sample in last)
