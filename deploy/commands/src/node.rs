@@ -21,9 +21,15 @@ use crate::{files, out};
 pub(crate) use check::check;
 use paths::ResolvedPaths;
 
+/// An idle thread of the blocking pool ends after this time, which frees the pages that the allocator keeps for it.
+/// The threads take jobs in turn, so with tokio's default of 10 s, background jobs would keep those of every burst alive.
+/// It is longer than a busy edge's interval between syncs of its receipts.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
+
 /// Runs `work` on a new runtime. Pending reads of standard input are abandoned afterwards.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
         .enable_all()
         .build()
         .map_err(|error| CliError::local(format!("cannot start the runtime: {error}")))?;
@@ -198,5 +204,43 @@ async fn end_of_input(host: &Host) {
     };
     if let Err(runtime::JoinError) = host.compute(read).await {
         tracing::debug!("the task reading standard input was aborted");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::sync::{Arc, Barrier};
+
+    use futures_util::future::try_join_all;
+
+    use super::*;
+
+    #[test]
+    fn the_threads_of_a_burst_end_although_background_jobs_continue() {
+        const BURST: usize = 8;
+        thread_local!(static HELD: RefCell<Option<Arc<Barrier>>> = const { RefCell::new(None) });
+        block_on(async {
+            let host = Host::real();
+            // Each thread holds a reference until it ends.
+            let barrier = Arc::new(Barrier::new(BURST));
+            let burst = (0..BURST).map(|_job| {
+                let barrier = Arc::clone(&barrier);
+                host.compute(move || {
+                    barrier.wait();
+                    HELD.set(Some(barrier));
+                })
+            });
+            try_join_all(burst).await.unwrap();
+            let background = async {
+                while Arc::strong_count(&barrier) > BURST / 2 {
+                    host.compute(|| ()).await.unwrap();
+                    host.sleep(Duration::from_millis(200)).await;
+                }
+            };
+            host.timeout(Duration::from_secs(60), background).await.expect("most threads have ended");
+            Ok(())
+        })
+        .unwrap();
     }
 }
