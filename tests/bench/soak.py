@@ -4,7 +4,7 @@
     tests/bench/soak.py target/release/portolan --samples soak.csv
 
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
-through central. Some clients leave early, or send an unknown key or model. The machine may be busy with other work.
+through central. Some clients leave early, or send a bad prompt, model or key. The machine may be busy with other work.
 
 The default load fills the caches in an estimated two hours. No load shortens that much: end users and deleted budgets
 stay for an hour, and hourly windows must end once after that.
@@ -46,6 +46,8 @@ REGIONS = ("eu", "us")
 TURNS = 8
 ROUND_S = 20
 """The clients of a round start together, which takes far less CPU than a steady trickle."""
+REJECTED = "rejected"
+"""The model server rejects a prompt that begins with this."""
 MAX_MB_PER_HOUR = 0.5
 SLACK = {"threads": 8, "files": 20, "tasks": 30, "series": 20}
 """The most that a count may rise from the second third of the run to the last."""
@@ -90,6 +92,9 @@ async def respond(request: Request, responder: Responder) -> None:
         responder.send(Response(200 if request.path == "/health" else 404))
         return
     body = request.json()
+    if body["messages"][-1]["content"].startswith(REJECTED):
+        responder.send(json_response({"error": {"message": "rejected", "type": "invalid_request_error"}}, 400))
+        return
     answer = ChatAnswer(body["model"], input=len(request.body) // 4, output=2, text="first last")
     if not body.get("stream"):
         responder.send(json_response(answer.whole()))
@@ -145,13 +150,16 @@ class Traffic:
             messages.append({"role": "user", "content": random.randbytes(100).hex()})
 
     async def _misbehave(self) -> None:
-        """Leaves one stream at once and one after its first text, and then sends an unknown model and key."""
+        """Leaves one stream at once and one after its first text, then sends a bad prompt, model and key."""
         edge = random.choice(self._mesh.edges(random.choice(REGIONS)))
         key = self._choose_key()
         name = uuid.uuid4().hex
-        stream = catalog.chat(random.choice(("own", "hosted")), name, stream=True, max_tokens=64)
+        model = random.choice(("own", "hosted"))
+        stream = catalog.chat(model, name, stream=True, max_tokens=64)
+        rejected = {"model": model, "max_tokens": 64, "messages": [{"role": "user", "content": f"{REJECTED} {name}"}]}
         await self._send(edge, key, name, stream, b"", leaves=True)
         await self._send(edge, key, name, stream, b'"first"', leaves=True)
+        await self._send(edge, key, name, rejected, b"HTTP/1.1 400")
         await self._send(edge, key, name, catalog.chat(name, name), b"HTTP/1.1 404")
         await self._send(edge, f"sk-{name}", name, stream, b"HTTP/1.1 401")
 
