@@ -43,9 +43,11 @@ pub(super) struct ClickHouseClient {
     host: Host,
     server: ClickHouseServer,
     pub(super) schema: Schema,
-    migration_attempts: MigrationAttempts,
-    /// Whether the table and its view were created or upgraded since this node became the leader.
+    pub(super) migration_attempts: MigrationAttempts,
+    /// Whether the table was created or upgraded since this node became the leader.
     is_created: bool,
+    /// Whether the view has existed. A restricted user may have none, or no right to see it.
+    has_seen_view: bool,
     /// Whether the server supports insert deduplication tokens.
     supports_dedup_tokens: bool,
     /// Whether the table may lack columns, whose values inserts then skip.
@@ -60,6 +62,7 @@ impl ClickHouseClient {
             schema: SCHEMA,
             migration_attempts: MigrationAttempts::default(),
             is_created: false,
+            has_seen_view: false,
             supports_dedup_tokens: false,
             lacks_columns: false,
         }
@@ -74,6 +77,7 @@ impl ClickHouseClient {
     /// Makes the table ready for a batch of a mesh at `level`. It fails if the table is too new for this release.
     pub(super) async fn prepare(&mut self, level: u16) -> Result<(), ClickHouseError> {
         let state = self.schema.read(&self.server).await?;
+        self.has_seen_view |= state.has_column("_once", "place");
         if !self.is_created {
             self.create().await?;
             self.is_created = true;
@@ -81,30 +85,27 @@ impl ClickHouseClient {
         self.lacks_columns |= state.version < self.schema.newest_version();
         if self.schema.is_due(state.version, level) || self.is_view_stale(&state) {
             let mut attempts = std::mem::take(&mut self.migration_attempts);
-            attempts.run(&self.host.clone(), Box::pin(self.migrate(level))).await;
+            attempts.run(&self.host, Box::pin(self.migrate(level))).await;
             self.migration_attempts = attempts;
         }
         Ok(())
     }
 
-    async fn migrate(&mut self, level: u16) -> Result<(), ClickHouseError> {
+    async fn migrate(&self, level: u16) -> Result<(), ClickHouseError> {
         self.schema.migrate(&self.server, level).await?;
         match self.execute(REPLACE_VIEW).await {
             Err(ClickHouseError::Refused { message, .. }) if message.starts_with(SYNTAX_ERROR) => {
-                // A failure or timeout after the view is dropped leaves its creation to the next batch.
-                self.is_created = false;
-                self.recreate_view().await?;
-                self.is_created = true;
-                Ok(())
+                self.recreate_view().await
             }
             result => result,
         }
     }
 
-    /// Whether there is a view that lacks a column which a migration has added to the table.
+    /// Whether the view lacks a column which a migration has added to the table. At ClickHouse 18, an interrupted
+    /// migration may have dropped the view.
     fn is_view_stale(&self, state: &SchemaState) -> bool {
         let mut added = self.schema.migrations.iter().flat_map(|migration| migration.columns);
-        state.has_column("_once", "place")
+        self.has_seen_view
             && added.any(|(name, _type)| state.has_column("", name) && !state.has_column("_once", name))
     }
 

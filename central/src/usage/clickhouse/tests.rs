@@ -11,7 +11,7 @@ use test_kit::{Body, Handler, HttpOptions, TestServer, listen};
 use tokio::sync::Notify;
 
 use super::super::tests::{SingleNode, bill};
-use super::migrations::{Migration, Schema};
+use super::migrations::{Migration, MigrationAttempts, Schema};
 use super::*;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -486,6 +486,8 @@ async fn the_view_returns_at_clickhouse_18_if_a_migration_stops_after_dropping_i
     server.table.lock().loses_response_to = Some("DROP TABLE");
     client.prepare(3).await.unwrap();
     assert!(server.table.lock().view_columns.is_empty());
+    // The delay after a failed attempt has passed.
+    client.migration_attempts = MigrationAttempts::default();
     client.prepare(3).await.unwrap();
     assert!(server.table.lock().view_columns.contains("c"));
 }
