@@ -21,9 +21,9 @@ use crate::{files, out};
 pub(crate) use check::check;
 use paths::ResolvedPaths;
 
-/// An idle thread of the blocking pool ends after this time, which frees the pages that the allocator keeps for it.
+/// An idle thread of the blocking pool ends after this time, which frees the empty pages that the allocator keeps for it.
 /// The threads take jobs in turn, so with tokio's default of 10 s, background jobs would keep those of every burst alive.
-/// It is longer than a busy edge's interval between syncs of its receipts.
+/// A busy edge syncs its receipts every 50 ms, and so needs no new thread for that.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
 
 /// Runs `work` on a new runtime. Pending reads of standard input are abandoned afterwards.
@@ -36,7 +36,11 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
     // The type is erased so that the commands share one copy of the runtime's code.
     let mut result = Err(CliError::local("the command did not finish"));
     let work: LocalBoxFuture<'_, ()> = Box::pin(async { result = work.await });
+    // Tokio panics if it cannot start a thread while its pool is empty. With this one in the pool, the job waits instead.
+    let (running, finished) = std::sync::mpsc::channel::<()>();
+    drop(runtime.spawn_blocking(move || finished.recv()));
     runtime.block_on(work);
+    drop(running);
     runtime.shutdown_timeout(Duration::from_millis(100));
     result
 }
