@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""Loads a mesh lightly for three hours, and measures how much each node's memory grew in the last hour.
+"""Loads a mesh for three hours, and measures how much each node's memory grew in the last hour.
 
     tests/bench/soak.py target/release/portolan --samples soak.csv
 
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
 through central. Some clients leave early, or send a bad prompt, model or key. The machine may be busy with other work.
 
-The default load fills the caches in an estimated two hours. No load shortens that much: end users and deleted budgets
-stay for an hour, and hourly windows must end once after that.
+The default load fills the caches in about 40 minutes, and end users and deleted budgets stay for an hour. The growth
+means nothing in a run of less than two hours.
 """
 
 import argparse
@@ -16,7 +16,6 @@ import csv
 import functools
 import itertools
 import json
-import math
 import os
 import random
 import re
@@ -223,13 +222,18 @@ def growth_mb_per_hour(pairs: Iterable[tuple[Sample, Sample]]) -> float:
 
 
 def pair_with_hour_before(samples: list[Sample]) -> list[tuple[Sample, Sample]]:
-    """Pairs each sample of the last quarter hour with the one an hour earlier, or half the run if that is shorter.
+    """Pairs each sample of the last quarter hour with the one an hour earlier. A shorter run scales both times down.
 
     End users' accounts accumulate in each hourly window and are freed at its end, so a slope within an hour shows that
     cycle instead of growth.
     """
-    lag = min(3600 // ROUND_S, len(samples) // 2)
-    return list(zip(samples, samples[lag:], strict=False))[-math.ceil(lag / 4) :]
+    end_s = samples[-1].second
+    lag_s = min(3600, end_s / 2)
+
+    def find_nearest(second: float) -> Sample:
+        return min(samples, key=lambda sample: abs(sample.second - second))
+
+    return [(find_nearest(late.second - lag_s), late) for late in samples if late.second > end_s - lag_s / 4]
 
 
 def judge(samples: list[Sample], verdicts: Verdicts) -> None:
@@ -281,7 +285,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
     parser.add_argument("--minutes", type=float, default=180)
-    parser.add_argument("--conversations", type=int, default=40, help="in each round; more fill the caches sooner")
+    parser.add_argument("--conversations", type=int, default=128, help="in each round; more fill the caches sooner")
     parser.add_argument("--replicated", action="store_true", help="three central nodes, instead of one `serve`")
     parser.add_argument("--samples", type=argparse.FileType("w"), default=os.devnull, help="a CSV file to write")
     options = parser.parse_args()
