@@ -221,6 +221,14 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(tokio_unstable)]
+    fn the_pool_has_a_thread_without_any_job() {
+        let threads =
+            block_on(async { Ok(tokio::runtime::Handle::current().metrics().num_blocking_threads()) });
+        assert_eq!(threads.unwrap(), 1);
+    }
+
+    #[test]
     fn the_threads_of_a_burst_end_although_background_jobs_continue() {
         const BURST: usize = 8;
         thread_local!(static HELD: RefCell<Option<Arc<Barrier>>> = const { RefCell::new(None) });
