@@ -6,8 +6,8 @@
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
 through central. Some clients leave early, or send a bad prompt, model or key. The machine may be busy with other work.
 
-The default load fills the caches in about 40 minutes. Memory then peaks when the first whole hourly window ends, and the
-growth is only valid if the run lasts another 75 minutes. That takes 195 in all, or 135 from the start of an hour.
+The default load fills the caches in about 40 minutes. Memory then peaks when the first whole hourly window ends, and
+the growth is only valid if the run lasts another 75 minutes. That takes 195 in all, or 135 from the start of an hour.
 """
 
 import argparse
