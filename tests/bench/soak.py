@@ -6,8 +6,8 @@
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
 through central. Some clients leave early, or send a bad prompt, model or key. The machine may be busy with other work.
 
-The default load fills the caches in about 40 minutes. Memory then peaks when the first whole hourly window ends, and
-the growth is only valid if the run lasts another 75 minutes. That takes 195 in all, or 135 from the start of an hour.
+The default load fills the caches in an estimated 80 minutes; twice as much can overload the replica. Memory also rises
+when the first whole hourly window ends. The growth is only valid if the run lasts 75 minutes beyond both.
 """
 
 import argparse
@@ -285,7 +285,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
     parser.add_argument("--minutes", type=float, default=195)
-    parser.add_argument("--conversations", type=int, default=128, help="in each round; more fill the caches sooner")
+    parser.add_argument("--conversations", type=int, default=64, help="in each round; more fill the caches sooner")
     parser.add_argument("--replicated", action="store_true", help="three central nodes, instead of one `serve`")
     parser.add_argument("--samples", type=argparse.FileType("w"), default=os.devnull, help="a CSV file to write")
     options = parser.parse_args()
