@@ -6,8 +6,8 @@
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
 through central. Some clients leave early, or send a bad prompt, model or key. The machine may be busy with other work.
 
-The default load fills the caches in an estimated 80 minutes; twice as much can overload the replica. Memory also rises
-when the first whole hourly window ends. The growth is only valid if the run lasts 75 minutes beyond both.
+The default load fills the caches in an estimated 80 minutes. Memory also rises when the first whole hourly window ends.
+The growth is only valid if the run lasts 75 minutes beyond both.
 """
 
 import argparse
