@@ -13,7 +13,11 @@ use base::{BudgetId, Mono, WallMs};
 use super::Wallet;
 use super::budget_state::BudgetState;
 
-/// Maximum budgets woken by timers per tick. This spreads out the end of a window that many budgets share.
+/// The timers of a window that many accounts share fire over this many ticks. A renewal briefly holds the accounts of
+/// two windows, at the edge and at central, and the allocator keeps much of the memory of such a peak.
+const WAKE_TICKS: usize = 32;
+/// Bounds of the number of timers that may fire in one tick.
+const MIN_WAKES_PER_TICK: usize = 64;
 const MAX_WAKES_PER_TICK: usize = 1_024;
 /// Minimum interval between scans of all active budgets by reports between ticks.
 const SCAN_INTERVAL: Duration = Duration::from_millis(50);
@@ -125,9 +129,10 @@ impl Wallet {
         self.activity.active.len()
     }
 
-    /// Returns the number of lines that it woke.
+    /// Returns the number of accounts that it woke.
     fn fire_timers(&mut self, now: Mono) -> usize {
-        for woken in 0..MAX_WAKES_PER_TICK {
+        let limit = (self.budgets.len() / WAKE_TICKS).clamp(MIN_WAKES_PER_TICK, MAX_WAKES_PER_TICK);
+        for woken in 0..limit {
             let Some((_at, id)) = self.activity.timers.first().copied().filter(|(at, _id)| *at <= now) else {
                 return woken;
             };
@@ -140,7 +145,7 @@ impl Wallet {
                 }
             }
         }
-        MAX_WAKES_PER_TICK
+        limit
     }
 
     /// Makes a budget dormant if it has no work left. Without a session, its report is deferred to a timer that fires

@@ -42,6 +42,32 @@ fn ticks_and_reports_visit_only_accounts_in_use_and_reports_are_bounded() {
 }
 
 #[test]
+fn timers_that_are_due_together_fire_over_32_ticks_unless_they_are_few_or_very_many() {
+    for (used, expected) in
+        [(50, vec![50]), (200, vec![64, 64, 64, 8]), (3_200, vec![100; 32]), (33_792, vec![1_024; 33])]
+    {
+        let mut edge = Edge::new(used.into());
+        for first in (1..=used).step_by(USED as usize) {
+            edge.call(first..=used.min(first + USED - 1));
+        }
+        edge.now = edge.now + Duration::from_secs(2);
+        (0..3).for_each(|_tick| edge.tick());
+        let leased = |edge: &Edge| edge.ledger.leases().filter(|lease| lease.unspent > Amount::ZERO).count();
+        let mut left = leased(&edge);
+        assert_eq!(left, used as usize);
+
+        // The standing credit of all of them has expired.
+        edge.now = edge.now + Duration::from_secs(24 * 3_600);
+        for (tick, returned) in expected.into_iter().enumerate() {
+            edge.tick();
+            left -= returned;
+            assert_eq!(leased(&edge), left, "tick {tick} with {used} budgets");
+        }
+        assert_eq!(left, 0);
+    }
+}
+
+#[test]
 fn a_large_final_report_goes_ahead_in_pages_and_closes_at_the_same_figures() {
     let mut edge = Edge::new(u64::from(USED));
     edge.call(1..=USED);
