@@ -519,8 +519,8 @@ impl RunningEdge {
             biased;
             () = stop.requested() => Ok(()),
             () = self.edge.retired.notified() => Err(NodeError::Removed),
-            ended = ended(&mut self.control) => ended.map_err(NodeError::from),
-            ended = ended(&mut self.budget_writer) => ended.map_err(NodeError::from),
+            ended = ended(&mut self.control) => ended,
+            ended = ended(&mut self.budget_writer) => ended,
         }
     }
 
@@ -560,7 +560,7 @@ impl RunningEdge {
         self.leaving.stop();
         self.edge.admission.limit_queue.shared_limits().save_daily_usage().await;
         let left = match ended(&mut self.control).await {
-            Err(error @ ControlError::Superseded) => {
+            Err(error @ NodeError::Link(ControlError::Superseded)) => {
                 tracing::warn!(%error, "failed to send the final report to central");
                 Ok(())
             }
@@ -574,14 +574,28 @@ impl RunningEdge {
             );
         }
         self.endpoint.close("the node leaves").await;
-        Ok(left?)
+        left
     }
 }
 
 /// Awaits a component's result; returns `Ok` at once if it was already awaited.
-async fn ended<E>(part: &mut Option<Task<Result<(), E>>>) -> Result<(), E> {
+async fn ended<E: Into<NodeError>>(part: &mut Option<Task<Result<(), E>>>) -> Result<(), NodeError> {
     let Some(task) = part else { return Ok(()) };
     let ended = task.await;
     *part = None;
-    ended.unwrap_or(Ok(()))
+    ended.map_err(|JoinError| NodeError::Panicked)?.map_err(Into::into)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_component_that_panics_is_a_failure_of_the_node() {
+        let mut task: Option<Task<Result<(), StorageError>>> =
+            Some(Host::real().spawn("component", async { panic!("a bug") }));
+        let result = ended(&mut task).await;
+        assert!(matches!(result, Err(NodeError::Panicked)), "{result:?}");
+        assert!(ended(&mut task).await.is_ok(), "the failure is reported once");
+    }
 }

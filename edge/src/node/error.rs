@@ -41,6 +41,9 @@ pub enum NodeError {
         "this edge was removed from the mesh; to use the machine again, join with a new token and an empty directory"
     )]
     Removed,
+    /// A task that the edge cannot serve without has panicked.
+    #[error("an essential task panicked; start the edge again, and report the log as a bug")]
+    Panicked,
     /// The CA file for upstream TLS cannot be used.
     #[error("the CA certificates for model servers cannot be used: {0}")]
     UpstreamCa(String),
