@@ -13,8 +13,8 @@ use base::{BudgetId, Mono, WallMs};
 use super::Wallet;
 use super::budget_state::BudgetState;
 
-/// The timers of a window that many accounts share fire over this many ticks. A renewal briefly holds the accounts of
-/// two windows, at the edge and at central, and the allocator keeps much of the memory of such a peak.
+/// Timers that are due together are spread over about this many ticks. At a window's end, each renewal briefly needs the
+/// accounts of two windows, at the edge and at central, and the allocator keeps much of the memory of such a peak.
 const WAKE_TICKS: usize = 32;
 /// Bounds of the number of timers that may fire in one tick.
 const MIN_WAKES_PER_TICK: usize = 64;
@@ -27,6 +27,8 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct ActiveBudgets {
     active: BTreeSet<BudgetId>,
     timers: BTreeSet<(Mono, BudgetId)>,
+    /// The last tick's limit on timers if it was reached, and otherwise zero. Evictions must not slow down the rest.
+    backlog_limit: usize,
     /// Budgets to report before the next tick.
     urgent: BTreeSet<BudgetId>,
     /// The position of a scan that a full report interrupted.
@@ -131,7 +133,8 @@ impl Wallet {
 
     /// Returns the number of accounts that it woke.
     fn fire_timers(&mut self, now: Mono) -> usize {
-        let limit = (self.budgets.len() / WAKE_TICKS).clamp(MIN_WAKES_PER_TICK, MAX_WAKES_PER_TICK);
+        let share = self.budgets.len().div_ceil(WAKE_TICKS).clamp(MIN_WAKES_PER_TICK, MAX_WAKES_PER_TICK);
+        let limit = share.max(std::mem::take(&mut self.activity.backlog_limit));
         for woken in 0..limit {
             let Some((_at, id)) = self.activity.timers.first().copied().filter(|(at, _id)| *at <= now) else {
                 return woken;
@@ -145,6 +148,7 @@ impl Wallet {
                 }
             }
         }
+        self.activity.backlog_limit = limit;
         limit
     }
 

@@ -22,7 +22,7 @@ fn ticks_and_reports_visit_only_accounts_in_use_and_reports_are_bounded() {
     edge.call(1..=USED);
     edge.now = edge.now + Duration::from_secs(2);
     (0..3).for_each(|_tick| edge.tick());
-    assert_eq!(edge.ledger.leases().filter(|lease| lease.unspent > Amount::ZERO).count(), USED as usize);
+    assert_eq!(edge.leased(), USED as usize);
     assert_eq!((edge.wallet.active_accounts(), edge.largest_report), (0, MAX_REPORT_ROWS));
 
     edge.wallet.detached();
@@ -52,8 +52,7 @@ fn timers_that_are_due_together_fire_over_32_ticks_unless_they_are_few_or_very_m
         }
         edge.now = edge.now + Duration::from_secs(2);
         (0..3).for_each(|_tick| edge.tick());
-        let leased = |edge: &Edge| edge.ledger.leases().filter(|lease| lease.unspent > Amount::ZERO).count();
-        let mut left = leased(&edge);
+        let mut left = edge.leased();
         assert_eq!(left, used as usize);
 
         // The standing credit of all of them has expired.
@@ -61,10 +60,26 @@ fn timers_that_are_due_together_fire_over_32_ticks_unless_they_are_few_or_very_m
         for (tick, returned) in expected.into_iter().enumerate() {
             edge.tick();
             left -= returned;
-            assert_eq!(leased(&edge), left, "tick {tick} with {used} budgets");
+            assert_eq!(edge.leased(), left, "tick {tick} with {used} budgets");
         }
         assert_eq!(left, 0);
     }
+}
+
+#[test]
+fn evicting_end_users_does_not_slow_down_the_timers_of_the_others() {
+    let each = Budget { scope: BudgetScope::EachUser("acme".parse().unwrap(), None), ..budget(BudgetId(1)) };
+    let mut edge = Edge::new(0);
+    edge.ledger.set_budget(&each);
+    edge.wallet.update_budgets([&each], []);
+    edge.call_under((1..=6_400).map(|user| each.id.of_user(user)));
+    edge.now = edge.now + Duration::from_secs(2);
+    (0..3).for_each(|_tick| edge.tick());
+    assert_eq!(edge.leased(), 6_400);
+
+    edge.now = edge.now + Duration::from_secs(3_600);
+    (0..32).for_each(|_tick| edge.tick());
+    assert_eq!((edge.leased(), edge.wallet.users()), (0, 200));
 }
 
 #[test]
@@ -119,8 +134,11 @@ impl Edge {
 
     /// Makes one concurrent call under each of these budgets.
     fn call(&mut self, budgets: std::ops::RangeInclusive<u32>) {
-        let count =
-            budgets.map(|id| self.wallet.request_hold(&[(BudgetId(id.into()), Amount(2))], self.now)).count();
+        self.call_under(budgets.map(|id| BudgetId(id.into())));
+    }
+
+    fn call_under(&mut self, accounts: impl Iterator<Item = BudgetId>) {
+        let count = accounts.map(|id| self.wallet.request_hold(&[(id, Amount(2))], self.now)).count();
         self.exchange();
         let decided = self.wallet.take_decided();
         assert_eq!(decided.len(), count);
@@ -129,6 +147,11 @@ impl Edge {
             let cost = [(held.parts[0].budget, Amount(1))];
             drop(self.wallet.settle(held, &cost));
         }
+    }
+
+    /// The number of accounts in which the edge has credit.
+    fn leased(&self) -> usize {
+        self.ledger.leases().filter(|lease| lease.unspent > Amount::ZERO).count()
     }
 
     fn tick(&mut self) {
