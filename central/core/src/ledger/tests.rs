@@ -152,6 +152,20 @@ fn an_old_window_is_sealed_and_a_late_receipt_still_finds_its_place() {
 }
 
 #[test]
+fn the_windows_of_the_last_day_and_eight_sealed_ones_are_retained_even_if_no_edge_has_a_lease() {
+    let mut ledger = ledger_with(100, Window::Hour);
+    let start = |hour: u32| NOON + u64::from(hour) * 3_600_000;
+    for hour in 0..40 {
+        let incarnation = Incarnation(hour + 1);
+        ledger.register(&name("a"), 1, None, None);
+        ledger.report(when(start(hour)), &[(name("a"), report(incarnation, row(0, 0, 10)))]);
+        ledger.close(&name("a"), &FinalReport { incarnation, rows: Vec::new(), receipts: 0 }).unwrap();
+    }
+    let retained: Vec<_> = ledger.check().iter().map(|row| row.window.0).collect();
+    assert_eq!(retained, (7..40).map(start).collect::<Vec<_>>());
+}
+
+#[test]
 fn an_overrun_and_a_lowered_limit_come_before_any_new_grant() {
     let mut ledger = ledger_with(100, Window::Total);
     ask(&mut ledger, "a", NOON, row(0, 0, 20));

@@ -289,6 +289,16 @@ mod tests {
         assert_eq!(spend(&mut ledger, dollars.id, NOON + 10_000, 100), 100);
     }
 
+    #[test]
+    fn a_rolling_budget_in_another_unit_starts_with_a_whole_burst() {
+        let old = version(10, Window::Rolling { seconds: 60 });
+        let dollars = Budget { unit: Unit::NanoUsd, ..version(11, old.window) };
+        let mut ledger = start(&old);
+        assert_eq!(spend(&mut ledger, old.id, NOON, 20), 20);
+        edit(&mut ledger, &old, &dollars);
+        assert_eq!(spend(&mut ledger, dollars.id, NOON, 20), 20);
+    }
+
     fn version(id: u64, window: Window) -> Budget {
         Budget { id: BudgetId(id.into()), ..budget(100, window) }
     }

@@ -54,6 +54,24 @@ fn an_idle_user_takes_a_few_bytes_and_keeps_its_spending() {
 }
 
 #[test]
+fn the_credit_that_a_lost_edge_reserved_for_an_idle_user_counts_once_after_the_user_returns() {
+    let mut ledger = per_user(Window::Total);
+    let user = BUDGET.of_user(1);
+    let request = CreditReportRow { budget: user, shortfall: Amount(60), ..row(0, 0, 60) };
+    ledger.report(when(NOON), &[(name("b"), report(Incarnation(1), request))]);
+    ledger.expire(&name("b"));
+    for clock in [0, 7 * 24 * HOUR] {
+        ledger.drop_inactive_edges(LogMs(clock), &|_edge| true);
+    }
+    ledger.compact(LogMs(7 * 24 * HOUR));
+    assert!(ledger.accounts_after(None, None).all(|((_budget, (user, _window)), ..)| user == 0));
+
+    assert_eq!([41, 40].map(|amount| spend(&mut ledger, user, amount)), [0, 40]);
+    let sum = balanced(&ledger);
+    assert_eq!((sum.granted, sum.orphaned, sum.spent), (100, Amount(60), Amount(40)));
+}
+
+#[test]
 fn a_user_of_a_rolling_budget_is_dropped_only_once_its_bucket_is_full() {
     let mut ledger = per_user(Window::Rolling { seconds: 80 });
     spend(&mut ledger, BUDGET.of_user(1), 20);
