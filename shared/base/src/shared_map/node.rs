@@ -181,3 +181,19 @@ impl<K: Clone, V: Clone> Clone for Node<K, V> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leaf_frees_its_spare_capacity_once_it_is_half_empty() {
+        let mut leaf = Node::Leaf(Vec::from([0, 1, 2, 3, 4, 5, 6, 7].map(|key| (key, ()))));
+        let capacities = [0, 1, 2, 3, 4, 5].map(|key| {
+            leaf.remove(&key).unwrap();
+            let Node::Leaf(entries) = &leaf else { panic!("it stays a leaf") };
+            entries.capacity()
+        });
+        assert_eq!(capacities, [8, 8, 8, 4, 4, 2]);
+    }
+}
