@@ -567,14 +567,18 @@ impl RunningEdge {
             other => other,
         };
         self.closing.stop();
-        if let Err(error) = ended(&mut self.budget_writer).await {
-            tracing::error!(
-                error = &error as &dyn std::error::Error,
-                "failed to close the journal and spool"
-            );
-        }
+        let closed = match ended(&mut self.budget_writer).await {
+            Err(NodeError::Storage(error)) => {
+                tracing::error!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to close the journal and spool"
+                );
+                Ok(())
+            }
+            other => other,
+        };
         self.endpoint.close("the node leaves").await;
-        left
+        left.and(closed)
     }
 }
 
