@@ -158,6 +158,22 @@ mod tests {
         assert_eq!(balanced(&ledger).left, Amount(960));
     }
 
+    #[test]
+    fn credit_received_after_an_eviction_restarts_the_counters_and_reserves_unreceipted_spending() {
+        let mut ledger = with_lease(Window::Total);
+        for (edge, before) in [("a", row(0, 0, 0)), ("b", row(0, 0, 10)), ("b", row(4, 6, 0))] {
+            ledger.report(when(NOON), &[(name(edge), report(Incarnation(1), before))]);
+        }
+        tell(&mut ledger, ("a", TransferSide::Gave));
+        tell(&mut ledger, ("b", TransferSide::ReceivedAnew { sequence: 5 }));
+        let grants = ledger.report(when(NOON), &[(name("b"), report(Incarnation(1), row(0, 0, 0)))]);
+        let lease = &grants[0].1.rows[0];
+        assert_eq!([lease.granted, lease.acked_spent, lease.acked_returned], [40, 0, 0].map(Amount));
+        assert_eq!(lease.acked_sequence, 5);
+        let after = balanced(&ledger);
+        assert_eq!([after.left, after.outstanding, after.orphaned], [896, 100, 4].map(Amount));
+    }
+
     /// A limit of 1,000, of which the edge `a` has leased 100.
     fn with_lease(window: Window) -> Ledger {
         let mut ledger = ledger_with(1_000, window);
