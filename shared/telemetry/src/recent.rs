@@ -30,8 +30,8 @@ pub use record::{
 const ENTRY_BYTES: usize = 768;
 /// A timeline above this size is kept without its routing decision.
 const MAX_TIMELINE_BYTES: usize = 32 * 1024;
-/// The records' JSON is kept in blocks of this size. With an allocation for each record, a change in their sizes would
-/// leave the allocator with partly used pages.
+/// The records' JSON is kept in blocks of this size, unless one text is longer. With an allocation for each record, a
+/// change in their sizes would leave the allocator with partly used pages.
 const BLOCK_BYTES: usize = 64 * 1024;
 /// The target rate of failures and of refusals, as a multiple of that of successes.
 const FAILURE_RATE_FACTOR: u32 = 10;
@@ -39,7 +39,7 @@ const FAILURE_RATE_FACTOR: u32 = 10;
 /// The limits of an edge's recent requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecentLimits {
-    /// The memory for records; 0 turns them off.
+    /// The memory for records; 0 turns them off. Partly used blocks add at most 128 KiB for each class.
     pub bytes: usize,
     /// Successes per second above which they are sampled.
     pub per_second: u32,
@@ -115,7 +115,7 @@ struct RingState {
     entries: VecDeque<Arc<RecentEntry>>,
     /// The unused end of the newest block.
     block: BytesMut,
-    /// The bytes that all records so far have taken, including the unused ends of older blocks.
+    /// The bytes of all records so far, including their `ENTRY_BYTES` and the unused ends of older blocks.
     written: u64,
     /// The end of the last evicted record, or else the start of the edge.
     kept_from: WallMs,
@@ -137,7 +137,7 @@ impl RingState {
 #[derive(Debug)]
 struct RecentEntry {
     id: RequestId,
-    /// The ring's `written` before this record. Erased records after it still count, as they may share blocks with others.
+    /// The ring's `written` before this record. The record is evicted once `written` is more than `max_bytes` past it.
     offset: u64,
     row: RequestRow,
     /// A [`RequestTimeline`] as JSON, which is smaller than the value and has a known size.
@@ -216,7 +216,8 @@ impl RecentRequests {
         }
     }
 
-    /// Removes the records of the tenants that are deleted.
+    /// Removes the records of the tenants that are deleted. That makes no room: their JSON is unreachable, but is freed
+    /// only with the other records of its block.
     pub fn erase(&self, is_deleted: &dyn Fn(&TenantName) -> bool) {
         for ring in self.0.iter().flat_map(|rings| rings.iter()) {
             ring.state.lock().entries.retain(|entry| !entry.tenant().is_some_and(is_deleted));
