@@ -217,7 +217,7 @@ async fn a_damaged_store_is_set_aside() {
 }
 
 pub(crate) struct SingleNode {
-    pub(super) host: Host,
+    pub(crate) host: Host,
     pub(super) dir: TempDir,
 }
 

@@ -18,8 +18,8 @@ use crate::admin::auth::actor::Actor;
 use crate::api::{MAX_LISTED_MEMBERS, MEMBERS_HEADER};
 use crate::consensus::Consensus;
 
-/// Interval at which a member compares its address with the announced one.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two announcements of a member.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The sockets of a member.
 pub(super) struct MemberSockets {
@@ -29,14 +29,17 @@ pub(super) struct MemberSockets {
 }
 
 impl MemberSockets {
-    /// Keeps the announced address current. Never returns.
+    /// Keeps the announced address current, until consensus stops.
     pub(super) async fn announce(self, host: runtime::Host, consensus: Consensus) {
+        let mut applied = consensus.applied();
         loop {
-            host.sleep(CHECK_INTERVAL).await;
-            if let Some(command) = consensus.read(|state| self.correction(state))
-                && let Err(error) = consensus.propose(Command::Identity(Only(command))).await
-            {
-                tracing::debug!(%error, "failed to announce the admin address");
+            if let Some(command) = consensus.read(|state| self.correction(state)) {
+                if let Err(error) = consensus.propose(Command::Identity(Only(command))).await {
+                    tracing::debug!(%error, "failed to announce the admin address");
+                }
+                host.sleep(ANNOUNCE_INTERVAL).await;
+            } else if applied.changed().await.is_err() {
+                return;
             }
         }
     }
@@ -88,7 +91,37 @@ fn member_addresses(state: &ReplicatedState) -> Option<HeaderValue> {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
+    use crate::usage::tests::SingleNode;
+
+    #[tokio::test]
+    async fn a_member_announces_its_address_as_soon_as_the_state_lacks_it() {
+        let node = SingleNode::new().await;
+        let (consensus, _usage, _writing) = node.start().await;
+        let name: Name = "c1".parse().unwrap();
+        let host = node.host.clone();
+        let wait_for = async |holds: &dyn Fn(&ReplicatedState) -> bool| {
+            let mut applied = consensus.applied();
+            let waiting = applied.wait_for(|_revision| consensus.read(holds));
+            host.timeout(Duration::from_secs(20), waiting).await.is_ok()
+        };
+        assert!(wait_for(&|state| !state.registry().members.is_empty()).await);
+        let address = "127.0.0.1:7500".parse().unwrap();
+        let sockets = MemberSockets { name: name.clone(), admin: address, mesh: address };
+        let mut announcing = Box::pin(sockets.announce(host.clone(), consensus.clone()));
+        assert!((&mut announcing).now_or_never().is_none());
+
+        let outdated = IdentityCommand::SetAdminAddress(Only((name.clone(), Some("old:1".to_owned()))));
+        consensus.propose(Command::Identity(Only(outdated))).await.unwrap();
+        assert!(wait_for(&|state| member_addresses(state).is_some_and(|listed| listed == "old:1")).await);
+        // The task is polled only once more, so it cannot wait for a timer before it proposes.
+        assert!((&mut announcing).now_or_never().is_none());
+        assert!(
+            wait_for(&|state| member_addresses(state).is_some_and(|listed| listed == "127.0.0.1:7500")).await
+        );
+    }
 
     #[test]
     fn a_member_announces_only_an_address_that_other_machines_can_use() {
