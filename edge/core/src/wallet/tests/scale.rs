@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::{Amount, BudgetId, Era, Incarnation, Mono, Name, WallMs, WindowId};
 use central_core::LogMs;
 use central_core::ledger::Ledger;
-use wire::catalog::{Budget, BudgetScope};
+use wire::catalog::{Budget, BudgetScope, Window};
 use wire::control::Welcome;
 use wire::ledger::{CreditReport, FinalReport};
 
@@ -80,6 +80,38 @@ fn evicting_end_users_does_not_slow_down_the_timers_of_the_others() {
     edge.now = edge.now + Duration::from_secs(3_600);
     (0..32).for_each(|_tick| edge.tick());
     assert_eq!((edge.leased(), edge.wallet.users()), (0, 200));
+}
+
+#[test]
+fn an_idle_user_gets_standing_credit_in_the_next_window_after_others_were_evicted() {
+    let scope = BudgetScope::EachUser("acme".parse().unwrap(), None);
+    let each = Budget { scope, window: Window::Hour, ..budget(BudgetId(1)) };
+    let mut edge = Edge::new(0);
+    edge.ledger.set_budget(&each);
+    edge.wallet.update_budgets([&each], []);
+    let advance_to = |edge: &mut Edge, minute: u64| {
+        edge.now = START + Duration::from_secs(minute * 60);
+        (0..16).for_each(|_tick| edge.tick());
+    };
+    let [evicted, idle] = [1, 2].map(|user| each.id.of_user(user));
+    // The first user's eviction has a higher row number than any row of the second.
+    for minute in 1..=10 {
+        edge.call_under([evicted].into_iter());
+        advance_to(&mut edge, minute);
+    }
+    advance_to(&mut edge, 60);
+    advance_to(&mut edge, 65);
+    edge.call_under([idle].into_iter());
+    edge.tick();
+    advance_to(&mut edge, 66);
+    advance_to(&mut edge, 75);
+    assert_eq!((edge.leased(), edge.wallet.users()), (1, 1));
+
+    advance_to(&mut edge, 120);
+    let leased = edge.ledger.leases().filter(|lease| lease.unspent > Amount::ZERO);
+    assert_eq!(leased.map(|lease| lease.window).collect::<Vec<_>>(), [each.window_at(edge.wall())]);
+    advance_to(&mut edge, 126);
+    assert_eq!((edge.leased(), edge.wallet.users()), (0, 0));
 }
 
 #[test]
@@ -160,7 +192,13 @@ impl Edge {
         self.exchange();
     }
 
+    fn wall(&self) -> WallMs {
+        let since_1970 = Duration::from_secs(24 * 3_600) + self.now.since(START);
+        WallMs::from_millis(since_1970.as_millis().try_into().unwrap())
+    }
+
     fn exchange(&mut self) {
+        self.wallet.set_wall(self.now, self.wall());
         flush(&mut self.wallet);
         while let Some(report) = self.wallet.report(self.now) {
             self.send(report);
@@ -170,7 +208,7 @@ impl Edge {
 
     fn send(&mut self, report: CreditReport) {
         self.largest_report = self.largest_report.max(report.rows.len());
-        for (_edge, grants) in self.ledger.report((WallMs::default(), LogMs(0)), &[(name(), report)]) {
+        for (_edge, grants) in self.ledger.report((self.wall(), LogMs(0)), &[(name(), report)]) {
             self.wallet.apply_grants(&grants, self.now);
         }
     }
