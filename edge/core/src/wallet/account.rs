@@ -86,12 +86,13 @@ impl LeaseAccount {
         self.returned.saturating_sub(self.acked_returned)
     }
 
-    /// Numbers a row. An unchanged row keeps its number; a changed one gets the number after the budget's `last`.
-    pub(super) fn number(&mut self, row: CreditReportRow, last: &mut u64) -> CreditReportRow {
+    /// Numbers a row. An unchanged row keeps its number; a changed one gets the number after the budget's `last`, and at
+    /// least `least`.
+    pub(super) fn number(&mut self, row: CreditReportRow, last: &mut u64, least: u64) -> CreditReportRow {
         let (sent, _acked) = &mut self.numbers;
         let same = CreditReportRow { sequence: *sent, ..row };
         if self.last_sent.is_none_or(|(last_sent, _at)| last_sent != same) {
-            *last = last.saturating_add(1);
+            *last = last.saturating_add(1).max(least);
             *sent = *last;
         }
         CreditReportRow { sequence: *sent, ..row }

@@ -463,8 +463,6 @@ impl BudgetState {
             }
         } else if is_open {
             self.close_open();
-            // Central opens no account for a user's row that is numbered below an eviction. An initial row is above all.
-            self.renewing = Some(now);
         }
         if let Some(account) = self.account(row.window) {
             account.settled = row.state == WindowState::Settled && account.unspent() == Amount::ZERO;

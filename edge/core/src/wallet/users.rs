@@ -25,7 +25,7 @@ const CROWDED_USER_ACCOUNTS: usize = 50_000;
 pub(super) struct UserAccounts {
     total: usize,
     by_budget: BTreeMap<BudgetId, usize>,
-    /// The first row number of a new account: above those of every evicted account.
+    /// The lowest number of a new row: above those of every evicted account.
     first_row_number: u64,
     /// Rows that notify central of evictions.
     eviction_rows: Vec<CreditReportRow>,

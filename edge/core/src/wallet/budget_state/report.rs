@@ -13,7 +13,8 @@ use crate::wallet::{IDLE_TIMEOUT, TICK};
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 impl BudgetState {
-    /// Appends the rows that changed, request credit or are due again. An initial row is numbered at least `number`.
+    /// Appends the rows that changed, request credit or are due again. A new row is numbered at least `number`, because
+    /// central opens no account, even in the next window, for a row that is numbered below an eviction.
     pub(in crate::wallet) fn rows(
         &mut self,
         (budget, number): (BudgetId, u64),
@@ -28,7 +29,7 @@ impl BudgetState {
         if let Some((window, account)) = &mut self.open {
             let requests = want > account.unspent() || waiting > Amount::ZERO;
             let row = row(budget, *window, account, want, waiting);
-            let row = account.number(row, &mut self.numbers.1);
+            let row = account.number(row, &mut self.numbers.1, number);
             self.starvation.on_report(&row);
             rows.extend(due(account, row, now, (requests || busy).then_some(TICK)));
         } else if self.is_initial_row_due(busy || self.renewing.is_some(), want, now) {
@@ -40,7 +41,7 @@ impl BudgetState {
         }
         for (window, account) in self.closing.iter_mut().filter(|(_window, account)| !account.settled) {
             let row = row(budget, *window, account, Amount::ZERO, Amount::ZERO);
-            let row = account.number(row, &mut self.numbers.1);
+            let row = account.number(row, &mut self.numbers.1, number);
             rows.extend(due(account, row, now, Some(RESEND_INTERVAL)));
         }
     }

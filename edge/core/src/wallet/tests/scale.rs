@@ -94,7 +94,7 @@ fn an_idle_user_gets_standing_credit_in_the_next_window_after_others_were_evicte
         (0..16).for_each(|_tick| edge.tick());
     };
     let [evicted, idle] = [1, 2].map(|user| each.id.of_user(user));
-    // The first user's eviction has a higher row number than any row of the second.
+    // The first user's eviction has a higher row number than the second user's rows before it.
     for minute in 1..=10 {
         edge.call_under([evicted].into_iter());
         advance_to(&mut edge, minute);
