@@ -14,7 +14,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use base::{Mono, RegionName, RequestId, TenantName, WallMs};
-use bytes::{Bytes, BytesMut};
 use runtime::Lock;
 use wire::catalog::Residency;
 
@@ -30,16 +29,13 @@ pub use record::{
 const ENTRY_BYTES: usize = 768;
 /// A timeline above this size is kept without its routing decision.
 const MAX_TIMELINE_BYTES: usize = 32 * 1024;
-/// The records' JSON is kept in blocks of this size, unless one text is longer. With an allocation for each record, a
-/// change in their sizes would leave the allocator with partly used pages.
-const BLOCK_BYTES: usize = 64 * 1024;
 /// The target rate of failures and of refusals, as a multiple of that of successes.
 const FAILURE_RATE_FACTOR: u32 = 10;
 
 /// The limits of an edge's recent requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecentLimits {
-    /// The memory for records; 0 turns them off. Partly used blocks add at most 128 KiB for each class.
+    /// The memory for records; 0 turns them off.
     pub bytes: usize,
     /// Successes per second above which they are sampled.
     pub per_second: u32,
@@ -109,45 +105,31 @@ struct ClassRing {
     state: Lock<RingState>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct RingState {
     /// Oldest first.
     entries: VecDeque<Arc<RecentEntry>>,
-    /// The unused end of the newest block.
-    block: BytesMut,
-    /// The bytes of all records so far, including their `ENTRY_BYTES` and the unused ends of older blocks.
-    written: u64,
+    bytes: usize,
     /// The end of the last evicted record, or else the start of the edge.
     kept_from: WallMs,
-}
-
-impl RingState {
-    /// Copies `json` into the newest block, or into a new one.
-    fn store(&mut self, json: &str) -> Bytes {
-        if self.block.capacity() < json.len() {
-            self.written += self.block.capacity() as u64;
-            self.block = BytesMut::with_capacity(BLOCK_BYTES.max(json.len()));
-        }
-        self.written += json.len() as u64;
-        self.block.extend_from_slice(json.as_bytes());
-        self.block.split().freeze()
-    }
 }
 
 #[derive(Debug)]
 struct RecentEntry {
     id: RequestId,
-    /// The ring's `written` before this record. The record is evicted once `written` is more than `max_bytes` past it.
-    offset: u64,
     row: RequestRow,
     /// A [`RequestTimeline`] as JSON, which is smaller than the value and has a known size.
-    timeline: Bytes,
+    timeline: Box<str>,
     /// The timeline's routing decision as JSON; empty if there is none.
-    decision: Bytes,
+    decision: Box<str>,
     residency: Residency,
 }
 
 impl RecentEntry {
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.timeline.len() + self.decision.len()
+    }
+
     fn position(&self) -> SearchCursor {
         SearchCursor { ended: self.row.ended, request: self.id }
     }
@@ -167,7 +149,7 @@ impl RecentRequests {
                 class,
                 max_bytes: limits.bytes / 16 * share,
                 sampler: AdaptiveSampler::new(limits.per_second.saturating_mul(factor)),
-                state: Lock::new(RingState { kept_from: now, ..RingState::default() }),
+                state: Lock::new(RingState { entries: VecDeque::new(), bytes: 0, kept_from: now }),
             }
         };
         let classes =
@@ -199,28 +181,29 @@ impl RecentRequests {
     ) {
         let (Some(ring), Ok(id)) = (self.ring(class), row.request.parse::<RequestId>()) else { return };
         // A timeline has only strings, numbers and lists, so serialization cannot fail.
-        let timeline = serde_json::to_string(&timeline).unwrap_or_default();
-        let decision =
-            decision.filter(|json| timeline.len() + json.len() <= MAX_TIMELINE_BYTES).unwrap_or_default();
+        let timeline: Box<str> = serde_json::to_string(&timeline).unwrap_or_default().into();
+        let decision = decision
+            .filter(|json| timeline.len() + json.len() <= MAX_TIMELINE_BYTES)
+            .unwrap_or_default()
+            .into();
+        let entry = Arc::new(RecentEntry { id, row, timeline, decision, residency });
         let mut state = ring.state.lock();
-        let offset = state.written;
-        let timeline = state.store(&timeline);
-        let decision = state.store(&decision);
-        state.written += ENTRY_BYTES as u64;
-        state.entries.push_back(Arc::new(RecentEntry { id, offset, row, timeline, decision, residency }));
-        let earliest = state.written.saturating_sub(ring.max_bytes as u64);
-        while state.entries.front().is_some_and(|oldest| oldest.offset < earliest)
+        state.bytes += entry.bytes();
+        state.entries.push_back(entry);
+        while state.bytes > ring.max_bytes
             && let Some(oldest) = state.entries.pop_front()
         {
+            state.bytes -= oldest.bytes();
             state.kept_from = state.kept_from.max(oldest.row.ended);
         }
     }
 
-    /// Removes the records of the tenants that are deleted. That makes no room: their JSON is unreachable, but is freed
-    /// only with the other records of its block.
+    /// Removes the records of the tenants that are deleted.
     pub fn erase(&self, is_deleted: &dyn Fn(&TenantName) -> bool) {
         for ring in self.0.iter().flat_map(|rings| rings.iter()) {
-            ring.state.lock().entries.retain(|entry| !entry.tenant().is_some_and(is_deleted));
+            let mut state = ring.state.lock();
+            state.entries.retain(|entry| !entry.tenant().is_some_and(is_deleted));
+            state.bytes = state.entries.iter().map(|entry| entry.bytes()).sum();
         }
     }
 
@@ -276,9 +259,8 @@ impl RecentRequests {
             None => FindReply::default(),
             Some(entry) if !entry.residency.allows(reader) => FindReply::withheld(),
             Some(entry) => {
-                let mut timeline: RequestTimeline =
-                    serde_json::from_slice(&entry.timeline).unwrap_or_default();
-                timeline.decision = serde_json::from_slice(&entry.decision).ok();
+                let mut timeline: RequestTimeline = serde_json::from_str(&entry.timeline).unwrap_or_default();
+                timeline.decision = serde_json::from_str(&entry.decision).ok();
                 FindReply { recent: Some((entry.row.clone(), timeline)), ..FindReply::default() }
             }
         }

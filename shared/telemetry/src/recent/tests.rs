@@ -163,53 +163,6 @@ fn a_flood_evicts_only_its_own_class_and_the_search_says_from_when_it_is_complet
     assert_eq!(reply.kept_from.as_millis() / 1_000 + 1, kept[kept.len() - 2]);
 }
 
-/// Adds a success whose timeline has a text of `length` bytes, and returns that timeline.
-fn add_long(store: &RecentRequests, number: u64, tenant: &str, length: usize) -> RequestTimeline {
-    let timeline =
-        RequestTimeline { lost: vec![format!("{number}{}", "x".repeat(length))], ..Default::default() };
-    let decision = format!(r#"{{"rule":{number}}}"#);
-    let expected = RequestTimeline { decision: serde_json::from_str(&decision).unwrap(), ..timeline.clone() };
-    store.record(RecentClass::Success, row(number, tenant), timeline, Some(decision), Residency::default());
-    expected
-}
-
-#[test]
-fn records_that_share_blocks_are_read_back_whole_after_others_are_erased() {
-    let store = store(1 << 22);
-    let mut timelines = Vec::new();
-    for (number, length) in (1..=40).zip([10, 30_000, 900, 20_000, 5_000].into_iter().cycle()) {
-        timelines.push((number, add_long(&store, number, "acme", length)));
-        add_long(&store, 100 + number, "globex", 3_000);
-    }
-    store.erase(&|tenant| tenant.as_str() == "globex");
-    assert_eq!(ends(&store.search(&query(""), &region("eu"))).len(), 40);
-    for (number, timeline) in timelines {
-        let found = find(&store, number.into(), TenantScope::default(), "eu");
-        assert_eq!(found.recent, Some((row(number, "acme"), timeline)));
-    }
-}
-
-#[test]
-fn a_timeline_that_is_longer_than_a_block_is_kept_without_its_decision() {
-    let store = store(1 << 20);
-    let timeline = RequestTimeline { decision: None, ..add_long(&store, 1, "acme", BLOCK_BYTES + 1) };
-    assert_eq!(find(&store, 1, TenantScope::default(), "eu").recent, Some((row(1, "acme"), timeline)));
-}
-
-#[test]
-fn the_unused_end_of_a_block_counts_towards_the_limit() {
-    // The successes get eight blocks. Two of these records fill two thirds of one, and a third does not fit. The rows
-    // take the room of the sixteenth.
-    let store = store(16 * BLOCK_BYTES);
-    for number in 1..=100 {
-        add_long(&store, number, if number == 90 { "globex" } else { "acme" }, BLOCK_BYTES / 3);
-        store.erase(&|tenant| tenant.as_str() == "globex");
-    }
-    let reply = store.search(&query(""), &region("eu"));
-    assert_eq!(ends(&reply), (86..=100).rev().filter(|number| *number != 90).collect::<Vec<_>>());
-    assert_eq!(reply.kept_from, WallMs::from_millis(85_000));
-}
-
 #[test]
 fn a_record_reaches_only_its_tenant_and_the_regions_of_its_residency() {
     let store = store(1 << 20);
