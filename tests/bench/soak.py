@@ -6,7 +6,8 @@
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
 through central. Some clients leave early, or send a bad prompt, model or key. The machine may be busy with other work.
 
-The default load fills the large caches in about 100 minutes. The growth is only valid 75 minutes after that.
+The default load fills the caches in an estimated 100 minutes. Memory may also rise when the first whole hourly window
+ends. The growth is only valid if the run lasts 75 minutes beyond both.
 """
 
 import argparse
@@ -223,7 +224,7 @@ def growth_mb_per_hour(pairs: Iterable[tuple[Sample, Sample]]) -> float:
 def pair_with_hour_before(samples: list[Sample]) -> list[tuple[Sample, Sample]]:
     """Pairs each sample of the last quarter hour with the one an hour earlier. A shorter run scales both times down.
 
-    Hourly windows make memory rise and fall, so a slope within an hour shows that cycle instead of growth.
+    The budgets have hourly windows, so both samples of a pair are at the same point of a window.
     """
     end_s = samples[-1].second
     lag_s = min(3600, end_s / 2)
