@@ -45,6 +45,8 @@ REGIONS = ("eu", "us")
 TURNS = 8
 ROUND_S = 20
 """The clients of a round start together, which takes far less CPU than a steady trickle."""
+UNKNOWN_MODELS = 4
+"""Each misbehaving client asks for this many. With one, an edge's recent refusals fill long after its other caches."""
 REJECTED = "rejected"
 """The model server rejects a prompt that begins with this."""
 MAX_MB_PER_HOUR = 0.5
@@ -149,7 +151,7 @@ class Traffic:
             messages.append({"role": "user", "content": random.randbytes(100).hex()})
 
     async def _misbehave(self) -> None:
-        """Leaves one stream at once and one after its first text, then sends a bad prompt, model and key."""
+        """Leaves one stream at once and one after its first text, then sends a bad prompt, models and key."""
         edge = random.choice(self._mesh.edges(random.choice(REGIONS)))
         key = self._choose_key()
         name = uuid.uuid4().hex
@@ -159,7 +161,8 @@ class Traffic:
         await self._send(edge, key, name, stream, b"", leaves=True)
         await self._send(edge, key, name, stream, b'"first"', leaves=True)
         await self._send(edge, key, name, rejected, b"HTTP/1.1 400")
-        await self._send(edge, key, name, catalog.chat(name, name), b"HTTP/1.1 404")
+        for _ in range(UNKNOWN_MODELS):
+            await self._send(edge, key, name, catalog.chat(uuid.uuid4().hex, name), b"HTTP/1.1 404")
         await self._send(edge, f"sk-{name}", name, stream, b"HTTP/1.1 401")
 
     def _choose_key(self) -> str:
