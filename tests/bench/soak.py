@@ -6,8 +6,8 @@
 Keys, budgets, end users and conversations are replaced all the time. Requests go to a local replica, through a peer and
 through central. Some clients leave early, or send a bad prompt, model or key. The machine may be busy with other work.
 
-The default load fills the caches in an estimated 100 minutes. Memory may also rise when the first whole hourly window
-ends. The growth is only valid if the run lasts 75 minutes beyond both.
+The caches are full after the warm-up and an hour of rounds, because edges keep an idle end user's credit that long.
+Memory may also rise when the first whole hourly window ends. The growth is only valid 75 minutes after both.
 """
 
 import argparse
@@ -46,7 +46,9 @@ TURNS = 8
 ROUND_S = 20
 """The clients of a round start together, which takes far less CPU than a steady trickle."""
 UNKNOWN_MODELS = 4
-"""Each misbehaving client asks for this many. With one, an edge's recent refusals fill long after its other caches."""
+"""Each misbehaving client asks for this many, which fills an edge's recent refusals early."""
+WARM_UP_S = 500
+"""Long enough to fill an edge's recent successes. It samples the requests of a round, and so keeps few of them."""
 REJECTED = "rejected"
 """The model server rejects a prompt that begins with this."""
 MAX_MB_PER_HOUR = 0.5
@@ -131,20 +133,25 @@ class Traffic:
         self._mesh.operate("delete", "budget", oldest, "--yes")
         self._mesh.operate("delete", "key", oldest, "--yes")
 
+    async def warm_up(self, seconds: int) -> None:
+        """Sends conversations of a few end users, slowly enough that the edges record every request."""
+        edges = [edge for region in REGIONS for edge in self._mesh.edges(region)]
+        for second in range(seconds):
+            clients = [self._converse(edge, f"user-{second % 20}") for edge in edges * 2]
+            await asyncio.gather(asyncio.sleep(1), *clients)
+
     async def run_round(self, conversations: int) -> None:
         """Runs the conversations at once, with a misbehaving client for each: failures have caches of their own."""
-        clients = [self._converse() for _ in range(conversations)]
+        clients = [self._converse(self._choose_edge(), uuid.uuid4().hex) for _ in range(conversations)]
         await asyncio.gather(*clients, *(self._misbehave() for _ in clients))
 
-    async def _converse(self) -> None:
-        """Sends the turns of a new end user. One conversation in ten starts with a document of 40 KB."""
-        edge = random.choice(self._mesh.edges(random.choice(REGIONS)))
+    async def _converse(self, edge: Node, user: str) -> None:
+        """Sends the turns of a conversation. One in ten starts with a document of 40 KB."""
         key = self._choose_key()
         path = random.choice(("/v1/chat/completions", "/v1/messages"))
         opening = random.randbytes(20_000 if random.random() < 0.1 else 300).hex()
         messages = [{"role": "user", "content": opening}]
         body = {"model": random.choice(("own", "hosted")), "max_tokens": 64, "messages": messages}
-        user = uuid.uuid4().hex
         for _ in range(TURNS):
             await self._send(edge, key, user, body | {"stream": random.random() < 0.3}, b" last", path)
             messages.append({"role": "assistant", "content": "first last"})
@@ -152,7 +159,7 @@ class Traffic:
 
     async def _misbehave(self) -> None:
         """Leaves one stream at once and one after its first text, then sends a bad prompt, models and key."""
-        edge = random.choice(self._mesh.edges(random.choice(REGIONS)))
+        edge = self._choose_edge()
         key = self._choose_key()
         name = uuid.uuid4().hex
         model = random.choice(("own", "hosted"))
@@ -164,6 +171,9 @@ class Traffic:
         for _ in range(UNKNOWN_MODELS):
             await self._send(edge, key, name, catalog.chat(uuid.uuid4().hex, name), b"HTTP/1.1 404")
         await self._send(edge, f"sk-{name}", name, stream, b"HTTP/1.1 401")
+
+    def _choose_edge(self) -> Node:
+        return random.choice(self._mesh.edges(random.choice(REGIONS)))
 
     def _choose_key(self) -> str:
         """A key that has reached the edges."""
@@ -299,6 +309,7 @@ def main() -> None:
         configure(mesh, AsyncServer(respond).url)
         print(f"{mesh.version()} in {mesh.home}", flush=True)
         traffic = Traffic(mesh)
+        run(traffic.warm_up(min(WARM_UP_S, int(options.minutes * 60 / 10))))
         samples = soak(mesh, traffic, options)
         for name in mesh.nodes:
             judge([sample for sample in samples if sample.node == name], verdicts)
