@@ -166,7 +166,7 @@ impl ControlClient {
             let mut lost = None;
             let mut outage = OutageLogger::default();
             loop {
-                match self.attach(&stop, lost.take(), outage.since.is_some()).await {
+                match self.attach(&stop, lost.take(), outage.since).await {
                     AttachOutcome::End(result) => return result,
                     AttachOutcome::Attached(node) => {
                         (backoff, lost, outage) =
@@ -202,13 +202,12 @@ impl ControlClient {
     }
 
     /// Dials the central nodes and runs a session with the nearest one that accepts. The node whose session was `lost`
-    /// is tried last, because its connection may look alive long after it went silent. With `all_seeds`, a seed is
-    /// dialled even at a known node's address, which may have passed to another node.
-    async fn attach(&self, stop: &StopToken, lost: Option<Name>, all_seeds: bool) -> AttachOutcome {
+    /// is tried last, because its connection may look alive long after it went silent.
+    async fn attach(&self, stop: &StopToken, lost: Option<Name>, outage_since: Option<Mono>) -> AttachOutcome {
         let found = tokio::select! {
             biased;
             () = stop.requested() => return AttachOutcome::End(Ok(())),
-            found = self.nearest(all_seeds) => found,
+            found = self.nearest(outage_since) => found,
         };
         let mut found = match found {
             Ok(found) => found,
@@ -282,7 +281,12 @@ impl ControlClient {
     }
 
     /// Connections to central nodes, nearest first. Empty if none is reachable.
-    async fn nearest(&self, all_seeds: bool) -> Result<Vec<MeshConnection>, ControlError> {
+    ///
+    /// While no node accepts this edge, distant nodes get more and more time, because the nearest may keep refusing. A seed
+    /// is then dialled even at a known node's address, which may have passed to another node.
+    async fn nearest(&self, outage_since: Option<Mono>) -> Result<Vec<MeshConnection>, ControlError> {
+        let all_seeds = outage_since.is_some();
+        let grace = DIAL_GRACE + outage_since.map_or(Duration::ZERO, |since| self.host.now().since(since));
         let dial = |to| self.dial(to, all_seeds);
         let mut dials: FuturesUnordered<_> = self.targets(all_seeds).into_iter().map(dial).collect();
         let mut found = Vec::<MeshConnection>::new();
@@ -291,7 +295,7 @@ impl ControlClient {
         while let Ok(Some(dialled)) = self.host.timeout(until.since(self.host.now()), dials.next()).await {
             match dialled {
                 Ok(connection) => {
-                    until = until.min(self.host.now() + DIAL_GRACE);
+                    until = until.min(self.host.now() + grace);
                     found.push(connection);
                 }
                 Err(error) => {
