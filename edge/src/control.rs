@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::{Backoff, Mono, Name, Role};
-use futures_util::stream::{self, BoxStream, FuturesUnordered};
-use futures_util::{FutureExt as _, Stream, StreamExt as _};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, PeerLinks};
 use prometheus_client::metrics::gauge::Gauge;
 use runtime::{Host, StopToken};
@@ -36,7 +36,7 @@ use session::ControlSession;
 const DIAL_TIMEOUT: Duration = Duration::from_millis(800);
 /// After the first central node connects, nearer ones have this long to connect too.
 const DIAL_GRACE: Duration = Duration::from_millis(30);
-/// Initial and maximum interval between rounds over all central nodes; doubles after each failed round.
+/// Initial and maximum delay between rounds over all central nodes; doubles after each failed round.
 const RECONNECT_BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(100), cap: Duration::from_millis(800) };
 /// Interval at which the attached node's round-trip time is compared with the others'.
@@ -166,8 +166,7 @@ impl ControlClient {
             let mut lost = None;
             let mut outage = OutageLogger::default();
             loop {
-                let began = self.host.now();
-                match self.attach(&stop, lost.take(), outage.since).await {
+                match self.attach(&stop, lost.take(), outage.since.is_some()).await {
                     AttachOutcome::End(result) => return result,
                     AttachOutcome::Attached(node) => {
                         (backoff, lost, outage) =
@@ -178,7 +177,7 @@ impl ControlClient {
                         tokio::select! {
                             biased;
                             () = stop.requested() => return Ok(()),
-                            () = self.host.sleep_until(began + backoff) => backoff = RECONNECT_BACKOFF.after(backoff),
+                            () = self.host.sleep(backoff) => backoff = RECONNECT_BACKOFF.after(backoff),
                         }
                     }
                 }
@@ -203,17 +202,13 @@ impl ControlClient {
     }
 
     /// Dials the central nodes and runs a session with the nearest one that accepts. The node whose session was `lost`
-    /// is tried last, because its connection may look alive long after it went silent.
-    async fn attach(
-        &self,
-        stop: &StopToken,
-        lost: Option<Name>,
-        outage_since: Option<Mono>,
-    ) -> AttachOutcome {
+    /// is tried last, because its connection may look alive long after it went silent. With `all_seeds`, a seed is
+    /// dialled even at a known node's address, which may have passed to another node.
+    async fn attach(&self, stop: &StopToken, lost: Option<Name>, all_seeds: bool) -> AttachOutcome {
         let found = tokio::select! {
             biased;
             () = stop.requested() => return AttachOutcome::End(Ok(())),
-            found = self.nearest(outage_since) => found,
+            found = self.nearest(all_seeds) => found,
         };
         let mut found = match found {
             Ok(found) => found,
@@ -287,21 +282,16 @@ impl ControlClient {
     }
 
     /// Connections to central nodes, nearest first. Empty if none is reachable.
-    ///
-    /// While no node accepts this edge, distant nodes get more and more time, because the nearest may keep refusing. A seed
-    /// is then dialled even at a known node's address, which may have passed to another node.
-    async fn nearest(&self, outage_since: Option<Mono>) -> Result<Vec<MeshConnection>, ControlError> {
-        let all_seeds = outage_since.is_some();
-        let grace = DIAL_GRACE + outage_since.map_or(Duration::ZERO, |since| self.host.now().since(since));
+    async fn nearest(&self, all_seeds: bool) -> Result<Vec<MeshConnection>, ControlError> {
         let dial = |to| self.dial(to, all_seeds);
-        let mut dials = stream::select_all(self.targets(all_seeds).into_iter().map(dial));
+        let mut dials: FuturesUnordered<_> = self.targets(all_seeds).into_iter().map(dial).collect();
         let mut found = Vec::<MeshConnection>::new();
         let mut is_revoked = false;
         let mut until = self.host.now() + DIAL_TIMEOUT;
         while let Ok(Some(dialled)) = self.host.timeout(until.since(self.host.now()), dials.next()).await {
             match dialled {
                 Ok(connection) => {
-                    until = until.min(self.host.now() + grace);
+                    until = until.min(self.host.now() + DIAL_GRACE);
                     found.push(connection);
                 }
                 Err(error) => {
@@ -315,36 +305,37 @@ impl ControlClient {
         if is_revoked && found.is_empty() { Err(ControlError::Revoked) } else { Ok(found) }
     }
 
-    fn dial(&self, target: DialTarget, all_seeds: bool) -> BoxStream<'_, Result<MeshConnection, MeshError>> {
+    async fn dial(&self, target: DialTarget, all_seeds: bool) -> Result<MeshConnection, MeshError> {
         match target {
-            DialTarget::Node(node) => stream::once(async move { self.links.connect(&node).await }).boxed(),
-            DialTarget::Seed(seed) => self.dial_seed(seed, all_seeds).flatten_stream().boxed(),
+            DialTarget::Node(node) => self.links.connect(&node).await,
+            DialTarget::Seed(at) => self.dial_seed(&at, all_seeds).await,
         }
     }
 
-    /// Dials all addresses of a seed concurrently. They may belong to different nodes.
-    async fn dial_seed(
-        &self,
-        seed: HostPort,
-        all_seeds: bool,
-    ) -> impl Stream<Item = Result<MeshConnection, MeshError>> {
+    /// Dials all addresses of a seed concurrently; the first connection wins.
+    async fn dial_seed(&self, seed: &HostPort, all_seeds: bool) -> Result<MeshConnection, MeshError> {
+        let failed = |why: &dyn std::fmt::Display| MeshError::Closed(format!("{seed}: {why}"));
         let addresses = match seed.address() {
             Some(address) => vec![address],
-            None => self.host.lookup(&seed.host, seed.port).await.unwrap_or_else(|error| {
-                tracing::debug!(%seed, %error, "cannot resolve a central node's name");
-                Vec::new()
-            }),
+            None => self.host.lookup(&seed.host, seed.port).await.map_err(|error| failed(&error))?,
         };
         let nodes = self.session.snapshots().nodes();
         let unknown =
             addresses.into_iter().filter(|at| all_seeds || !is_known(&nodes, *at)).take(MAX_SEED_ADDRESSES);
-        let connect = |at| async move {
-            let expect = ExpectedPeer::role(Role::Central);
-            let connection = self.links.endpoint().connect(at, &expect, ConnectionPurpose::Calls).await?;
-            self.links.adopt(&connection);
-            Ok(connection)
-        };
-        unknown.map(connect).collect::<FuturesUnordered<_>>()
+        let expect = ExpectedPeer::role(Role::Central);
+        let mut dials: FuturesUnordered<_> =
+            unknown.map(|at| self.links.endpoint().connect(at, &expect, ConnectionPurpose::Calls)).collect();
+        let mut last = failed(&"all of its addresses are already known");
+        while let Some(dialled) = dials.next().await {
+            match dialled {
+                Ok(connection) => {
+                    self.links.adopt(&connection);
+                    return Ok(connection);
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
     }
 
     /// Central nodes by name where known, else the seeds.

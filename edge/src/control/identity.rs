@@ -68,10 +68,9 @@ impl ControlClient {
     pub(super) async fn deregister(&self, timeout: Duration) -> Result<(), ControlError> {
         self.session.leave();
         let (_never, running) = StopHandle::new();
-        let began = self.host.now();
         let deregistering = async {
             while !self.session.is_settled() {
-                match self.attach(&running, None, Some(began)).await {
+                match self.attach(&running, None, true).await {
                     AttachOutcome::End(Err(error)) => return Err(error),
                     _other => self.host.sleep(RECONNECT_BACKOFF.first).await,
                 }

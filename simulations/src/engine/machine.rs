@@ -418,9 +418,7 @@ impl HostNetwork for ProcessNet {
     }
 
     fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move {
-            Ok(self.network.resolve_all(host)?.into_iter().map(|at| SocketAddr::new(at, port)).collect())
-        })
+        Box::pin(async move { Ok(vec![SocketAddr::new(self.network.resolve(host)?, port)]) })
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
