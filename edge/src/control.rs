@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::{Backoff, Mono, Name, Role};
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{self, BoxStream, FuturesUnordered};
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, PeerLinks};
 use prometheus_client::metrics::gauge::Gauge;
 use runtime::{Host, StopToken};
@@ -162,23 +162,18 @@ impl ControlClient {
         let saver =
             persist::persist(&self.host, &snapshot_path(&self.options.data), self.session.snapshots());
         let attach = async {
-            let mut backoff = RECONNECT_BACKOFF.first;
+            let mut backoff = None;
             let mut lost = None;
             let mut outage = OutageLogger::default();
             loop {
-                match self.attach(&stop, lost.take(), outage.since.is_some()).await {
+                match self.attach(&stop, lost.take(), backoff).await {
                     AttachOutcome::End(result) => return result,
                     AttachOutcome::Attached(node) => {
-                        (backoff, lost, outage) =
-                            (RECONNECT_BACKOFF.first, Some(node), OutageLogger::default());
+                        (backoff, lost, outage) = (None, Some(node), OutageLogger::default());
                     }
                     AttachOutcome::Unavailable => {
                         outage.observe(self.host.now());
-                        tokio::select! {
-                            biased;
-                            () = stop.requested() => return Ok(()),
-                            () = self.host.sleep(backoff) => backoff = RECONNECT_BACKOFF.after(backoff),
-                        }
+                        backoff = Some(next_backoff(backoff));
                     }
                 }
             }
@@ -202,13 +197,12 @@ impl ControlClient {
     }
 
     /// Dials the central nodes and runs a session with the nearest one that accepts. The node whose session was `lost`
-    /// is tried last, because its connection may look alive long after it went silent. With `all_seeds`, a seed is
-    /// dialled even at a known node's address, which may have passed to another node.
-    async fn attach(&self, stop: &StopToken, lost: Option<Name>, all_seeds: bool) -> AttachOutcome {
+    /// is tried last, because its connection may look alive long after it went silent.
+    async fn attach(&self, stop: &StopToken, lost: Option<Name>, backoff: Option<Duration>) -> AttachOutcome {
         let found = tokio::select! {
             biased;
             () = stop.requested() => return AttachOutcome::End(Ok(())),
-            found = self.nearest(all_seeds) => found,
+            found = self.nearest(backoff) => found,
         };
         let mut found = match found {
             Ok(found) => found,
@@ -282,16 +276,21 @@ impl ControlClient {
     }
 
     /// Connections to central nodes, nearest first. Empty if none is reachable.
-    async fn nearest(&self, all_seeds: bool) -> Result<Vec<MeshConnection>, ControlError> {
+    ///
+    /// After a failed round, the dials run during the whole `backoff`. So distant nodes connect too, in case the nearest
+    /// keeps refusing. A seed is then dialled even at a known node's address, which may have passed to another node.
+    async fn nearest(&self, backoff: Option<Duration>) -> Result<Vec<MeshConnection>, ControlError> {
+        let all_seeds = backoff.is_some();
+        let earliest = self.host.now() + backoff.unwrap_or_default();
         let dial = |to| self.dial(to, all_seeds);
-        let mut dials: FuturesUnordered<_> = self.targets(all_seeds).into_iter().map(dial).collect();
+        let mut dials = stream::select_all(self.targets(all_seeds).into_iter().map(dial));
         let mut found = Vec::<MeshConnection>::new();
         let mut is_revoked = false;
         let mut until = self.host.now() + DIAL_TIMEOUT;
         while let Ok(Some(dialled)) = self.host.timeout(until.since(self.host.now()), dials.next()).await {
             match dialled {
                 Ok(connection) => {
-                    until = until.min(self.host.now() + DIAL_GRACE);
+                    until = until.min(earliest.max(self.host.now() + DIAL_GRACE));
                     found.push(connection);
                 }
                 Err(error) => {
@@ -300,42 +299,43 @@ impl ControlClient {
                 }
             }
         }
+        drop(dials);
+        self.host.sleep_until(earliest).await;
         found.sort_by_key(|connection| (connection.rtt(), connection.peer().node.clone()));
         found.dedup_by_key(|connection| connection.peer().node.clone());
         if is_revoked && found.is_empty() { Err(ControlError::Revoked) } else { Ok(found) }
     }
 
-    async fn dial(&self, target: DialTarget, all_seeds: bool) -> Result<MeshConnection, MeshError> {
+    fn dial(&self, target: DialTarget, all_seeds: bool) -> BoxStream<'_, Result<MeshConnection, MeshError>> {
         match target {
-            DialTarget::Node(node) => self.links.connect(&node).await,
-            DialTarget::Seed(at) => self.dial_seed(&at, all_seeds).await,
+            DialTarget::Node(node) => stream::once(async move { self.links.connect(&node).await }).boxed(),
+            DialTarget::Seed(seed) => self.dial_seed(seed, all_seeds).flatten_stream().boxed(),
         }
     }
 
-    /// Dials all addresses of a seed concurrently; the first connection wins.
-    async fn dial_seed(&self, seed: &HostPort, all_seeds: bool) -> Result<MeshConnection, MeshError> {
-        let failed = |why: &dyn std::fmt::Display| MeshError::Closed(format!("{seed}: {why}"));
+    /// Dials all addresses of a seed concurrently. They may belong to different nodes.
+    async fn dial_seed(
+        &self,
+        seed: HostPort,
+        all_seeds: bool,
+    ) -> impl Stream<Item = Result<MeshConnection, MeshError>> {
         let addresses = match seed.address() {
             Some(address) => vec![address],
-            None => self.host.lookup(&seed.host, seed.port).await.map_err(|error| failed(&error))?,
+            None => self.host.lookup(&seed.host, seed.port).await.unwrap_or_else(|error| {
+                tracing::debug!(%seed, %error, "cannot resolve a central node's name");
+                Vec::new()
+            }),
         };
         let nodes = self.session.snapshots().nodes();
         let unknown =
             addresses.into_iter().filter(|at| all_seeds || !is_known(&nodes, *at)).take(MAX_SEED_ADDRESSES);
-        let expect = ExpectedPeer::role(Role::Central);
-        let mut dials: FuturesUnordered<_> =
-            unknown.map(|at| self.links.endpoint().connect(at, &expect, ConnectionPurpose::Calls)).collect();
-        let mut last = failed(&"all of its addresses are already known");
-        while let Some(dialled) = dials.next().await {
-            match dialled {
-                Ok(connection) => {
-                    self.links.adopt(&connection);
-                    return Ok(connection);
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        let connect = |at| async move {
+            let expect = ExpectedPeer::role(Role::Central);
+            let connection = self.links.endpoint().connect(at, &expect, ConnectionPurpose::Calls).await?;
+            self.links.adopt(&connection);
+            Ok(connection)
+        };
+        unknown.map(connect).collect::<FuturesUnordered<_>>()
     }
 
     /// Central nodes by name where known, else the seeds.
@@ -379,6 +379,11 @@ impl ControlClient {
             self.session.set_rtts(self.links.rtts());
         }
     }
+}
+
+/// The delay after a failed round, which itself followed the delay `previous`.
+fn next_backoff(previous: Option<Duration>) -> Duration {
+    previous.map_or(RECONNECT_BACKOFF.first, |delay| RECONNECT_BACKOFF.after(delay))
 }
 
 /// Whether a known central node has this address.

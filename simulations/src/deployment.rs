@@ -400,7 +400,12 @@ async fn edge(
     centrals: &[(&str, Machine)],
 ) -> Result<DeployedNode, DeployError> {
     enrol(authority, &machine, &format!("edge/{region}/{name}")).await?;
-    let seeds: Vec<_> = centrals.iter().map(|(_, machine)| format!("{}:{MESH}", machine.name())).collect();
+    // A region's third edge knows central by one name with several addresses.
+    let seeds: Vec<_> = if name.ends_with("-3") {
+        vec![format!("central-all:{MESH}")]
+    } else {
+        centrals.iter().map(|(_, machine)| format!("{}:{MESH}", machine.name())).collect()
+    };
     let kind = DeployedKind::Edge(configs::edge("", Ipv4Addr::UNSPECIFIED, machine.at(MESH), &seeds));
     Ok(DeployedNode { machine, kind })
 }

@@ -58,7 +58,7 @@ table! {
     pub(super) const ROOT = fn root(fields) -> Config;
     /// Directory for the journal, the receipt spool and the last configuration.
     data: required(PATH);
-    /// Mesh addresses of central nodes, as `host:port`. One reachable node is enough to discover the rest. Host names
+    /// Mesh addresses of central nodes, as `host:port`. One that has a majority is enough to discover the rest. Host names
     /// are resolved at each dial.
     central: custom(Shape::Required(&TEXTS), fields.list("central", host_port));
     {

@@ -11,7 +11,7 @@ use wire::control::{CertificateExpiries, NodeAddr};
 use wire::exchange::{DEREGISTRATION, Exchange, RENEWAL};
 use wire::identity::IdentityRequest;
 
-use super::{AttachOutcome, ControlClient, ControlError, RECONNECT_BACKOFF};
+use super::{AttachOutcome, ControlClient, ControlError, RECONNECT_BACKOFF, next_backoff};
 
 /// Interval at which an advertised name is resolved again.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,10 +69,11 @@ impl ControlClient {
         self.session.leave();
         let (_never, running) = StopHandle::new();
         let deregistering = async {
+            let mut backoff = None;
             while !self.session.is_settled() {
-                match self.attach(&running, None, true).await {
+                match self.attach(&running, None, backoff).await {
                     AttachOutcome::End(Err(error)) => return Err(error),
-                    _other => self.host.sleep(RECONNECT_BACKOFF.first).await,
+                    _other => backoff = Some(next_backoff(backoff)),
                 }
             }
             while self.host.formats().supports(Feature::IdentityRequests) {

@@ -418,7 +418,9 @@ impl HostNetwork for ProcessNet {
     }
 
     fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(vec![SocketAddr::new(self.network.resolve(host)?, port)]) })
+        Box::pin(async move {
+            Ok(self.network.resolve_all(host)?.into_iter().map(|at| SocketAddr::new(at, port)).collect())
+        })
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {

@@ -143,6 +143,16 @@ impl SimNetwork {
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("no host is called {host}")))
     }
 
+    /// The addresses of a name. One such as `central-all` has those of all names that begin with `central-`.
+    pub(super) fn resolve_all(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        let Some(prefix) = host.strip_suffix("all").filter(|prefix| prefix.ends_with('-')) else {
+            return Ok(vec![self.resolve(host)?]);
+        };
+        Ok(self.with(|state| {
+            state.names.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(_, at)| *at).collect()
+        }))
+    }
+
     /// Says what runs at `address` from now on. What the process before it had open ends as that kind of end has it.
     pub(super) fn set_presence(&self, address: IpAddr, presence: HostStatus) {
         self.with(|state| {
