@@ -47,7 +47,7 @@ ROUND_S = 20
 """The clients of a round start together, which takes far less CPU than a steady trickle."""
 UNKNOWN_MODELS = 4
 """Each misbehaving client asks for this many, which fills an edge's recent refusals early."""
-WARM_UP_S = 500
+WARM_UP_S = 700
 """Long enough to fill an edge's recent successes. It samples the requests of a round, and so keeps few of them."""
 REJECTED = "rejected"
 """The model server rejects a prompt that begins with this."""
