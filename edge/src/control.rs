@@ -13,6 +13,7 @@ mod pump;
 mod records;
 mod session;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -125,7 +126,15 @@ enum AttachOutcome {
     /// A session with this node was established and has ended.
     Attached(Name),
     /// No central node accepted this edge.
-    Unavailable,
+    Unavailable { was_refused: bool },
+}
+
+/// A round that follows a failed one.
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    backoff: Duration,
+    /// Whether the failed round reached a node.
+    was_refused: bool,
 }
 
 impl ControlClient {
@@ -162,18 +171,20 @@ impl ControlClient {
         let saver =
             persist::persist(&self.host, &snapshot_path(&self.options.data), self.session.snapshots());
         let attach = async {
-            let mut backoff = None;
+            let mut retry = None;
             let mut lost = None;
             let mut outage = OutageLogger::default();
             loop {
-                match self.attach(&stop, lost.take(), backoff).await {
+                match self.attach(&stop, lost.take(), retry).await {
                     AttachOutcome::End(result) => return result,
                     AttachOutcome::Attached(node) => {
-                        (backoff, lost, outage) = (None, Some(node), OutageLogger::default());
+                        (retry, lost, outage) = (None, Some(node), OutageLogger::default());
                     }
-                    AttachOutcome::Unavailable => {
+                    AttachOutcome::Unavailable { was_refused } => {
                         outage.observe(self.host.now());
-                        backoff = Some(next_backoff(backoff));
+                        let backoff = retry
+                            .map_or(RECONNECT_BACKOFF.first, |last| RECONNECT_BACKOFF.after(last.backoff));
+                        retry = Some(Retry { backoff, was_refused });
                     }
                 }
             }
@@ -198,17 +209,18 @@ impl ControlClient {
 
     /// Dials the central nodes and runs a session with the nearest one that accepts. The node whose session was `lost`
     /// is tried last, because its connection may look alive long after it went silent.
-    async fn attach(&self, stop: &StopToken, lost: Option<Name>, backoff: Option<Duration>) -> AttachOutcome {
+    async fn attach(&self, stop: &StopToken, lost: Option<Name>, retry: Option<Retry>) -> AttachOutcome {
         let found = tokio::select! {
             biased;
             () = stop.requested() => return AttachOutcome::End(Ok(())),
-            found = self.nearest(backoff) => found,
+            found = self.nearest(retry) => found,
         };
         let mut found = match found {
             Ok(found) => found,
             Err(error) => return AttachOutcome::End(Err(error)),
         };
         found.sort_by_key(|connection| lost.as_ref() == Some(&connection.peer().node));
+        let was_refused = !found.is_empty();
         for connection in found {
             let node = connection.peer().node.clone();
             let ended = self.serve(&connection, stop).await;
@@ -232,7 +244,7 @@ impl ControlClient {
                 return AttachOutcome::Attached(node);
             }
         }
-        AttachOutcome::Unavailable
+        AttachOutcome::Unavailable { was_refused }
     }
 
     async fn serve(&self, connection: &MeshConnection, stop: &StopToken) -> SessionEnd {
@@ -277,16 +289,18 @@ impl ControlClient {
 
     /// Connections to central nodes, nearest first. Empty if none is reachable.
     ///
-    /// After a failed round, the dials run during the whole `backoff`. So distant nodes connect too, in case the nearest
-    /// keeps refusing. A seed is then dialled even at a known node's address, which may have passed to another node.
-    async fn nearest(&self, backoff: Option<Duration>) -> Result<Vec<MeshConnection>, ControlError> {
-        let all_seeds = backoff.is_some();
-        let earliest = self.host.now() + backoff.unwrap_or_default();
+    /// The dials of a retry run during its backoff. After a refusal they get all of it, so that distant nodes connect too.
+    /// A retry dials a seed even at a known node's address, which may have passed to another node.
+    async fn nearest(&self, retry: Option<Retry>) -> Result<Vec<MeshConnection>, ControlError> {
+        let began = self.host.now();
+        let backoff_ends = retry.map_or(began, |retry| began + retry.backoff);
+        let earliest = if retry.is_some_and(|retry| retry.was_refused) { backoff_ends } else { began };
+        let all_seeds = retry.is_some();
         let dial = |to| self.dial(to, all_seeds);
         let mut dials = stream::select_all(self.targets(all_seeds).into_iter().map(dial));
         let mut found = Vec::<MeshConnection>::new();
         let mut is_revoked = false;
-        let mut until = self.host.now() + DIAL_TIMEOUT;
+        let mut until = began + DIAL_TIMEOUT;
         while let Ok(Some(dialled)) = self.host.timeout(until.since(self.host.now()), dials.next()).await {
             match dialled {
                 Ok(connection) => {
@@ -300,9 +314,10 @@ impl ControlClient {
             }
         }
         drop(dials);
-        self.host.sleep_until(earliest).await;
+        self.host.sleep_until(if found.is_empty() { backoff_ends } else { earliest }).await;
         found.sort_by_key(|connection| (connection.rtt(), connection.peer().node.clone()));
-        found.dedup_by_key(|connection| connection.peer().node.clone());
+        let mut names = BTreeSet::new();
+        found.retain(|connection| names.insert(connection.peer().node.clone()));
         if is_revoked && found.is_empty() { Err(ControlError::Revoked) } else { Ok(found) }
     }
 
@@ -379,11 +394,6 @@ impl ControlClient {
             self.session.set_rtts(self.links.rtts());
         }
     }
-}
-
-/// The delay after a failed round, which itself followed the delay `previous`.
-fn next_backoff(previous: Option<Duration>) -> Duration {
-    previous.map_or(RECONNECT_BACKOFF.first, |delay| RECONNECT_BACKOFF.after(delay))
 }
 
 /// Whether a known central node has this address.

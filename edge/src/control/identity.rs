@@ -11,7 +11,7 @@ use wire::control::{CertificateExpiries, NodeAddr};
 use wire::exchange::{DEREGISTRATION, Exchange, RENEWAL};
 use wire::identity::IdentityRequest;
 
-use super::{AttachOutcome, ControlClient, ControlError, RECONNECT_BACKOFF, next_backoff};
+use super::{AttachOutcome, ControlClient, ControlError, RECONNECT_BACKOFF, Retry};
 
 /// Interval at which an advertised name is resolved again.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,11 +69,11 @@ impl ControlClient {
         self.session.leave();
         let (_never, running) = StopHandle::new();
         let deregistering = async {
-            let mut backoff = None;
+            let mut retry = Retry { backoff: Duration::ZERO, was_refused: true };
             while !self.session.is_settled() {
-                match self.attach(&running, None, backoff).await {
+                match self.attach(&running, None, Some(retry)).await {
                     AttachOutcome::End(Err(error)) => return Err(error),
-                    _other => backoff = Some(next_backoff(backoff)),
+                    _other => retry.backoff = RECONNECT_BACKOFF.first,
                 }
             }
             while self.host.formats().supports(Feature::IdentityRequests) {
