@@ -112,10 +112,16 @@ impl CallReporter {
     }
 
     /// Removes the recent requests and refusals of deleted tenants.
-    pub(crate) fn erase(&self, deleted: &[base::TenantId]) {
-        let names: std::collections::BTreeSet<_> = deleted.iter().map(|id| &id.name).collect();
-        self.recent.erase(&|tenant| names.contains(tenant));
+    pub(crate) async fn erase(&self, deleted: &[base::TenantId]) {
+        let names: std::collections::BTreeSet<_> = deleted.iter().map(|id| id.name.clone()).collect();
         self.refusals.erase(|tenant| names.contains(tenant));
+        let recent = self.recent.clone();
+        // The work is dropped only if the node stops, and its memory goes with it.
+        self.node
+            .host
+            .compute(move || recent.erase(&|tenant| names.contains(tenant)))
+            .await
+            .unwrap_or_default();
     }
 
     /// Whether the caller's tenant was deleted during the request, of which the edge then keeps no record.

@@ -153,10 +153,10 @@ impl RecentRequests {
         ring.records.lock().push(row.ended, record);
     }
 
-    /// Removes the records of the tenants that are deleted.
+    /// Removes the records of the tenants that are deleted. It reads every record, so it belongs on a compute thread.
     pub fn erase(&self, is_deleted: &dyn Fn(&TenantName) -> bool) {
         for ring in self.0.iter().flat_map(|rings| rings.iter()) {
-            ring.records.lock().remove(|row| row.tenant.as_ref().is_some_and(is_deleted));
+            Ring::remove(&ring.records, |row| row.tenant.as_ref().is_some_and(is_deleted));
         }
     }
 
@@ -167,7 +167,7 @@ impl RecentRequests {
         let (rings, kept_from) = self.snapshot();
         reply.kept_from = kept_from.unwrap_or(query.to);
         let mut page = BTreeMap::new();
-        let records = rings.iter().flat_map(|ring| ring.since(query.from));
+        let records = rings.iter().flat_map(|ring| ring.ended_in(query.from..=query.to));
         for (row, residency, _record) in records.filter(|(row, ..)| query.matches(row)) {
             if !residency.allows(reader) {
                 reply.withheld += 1;
@@ -187,7 +187,7 @@ impl RecentRequests {
         reply
     }
 
-    /// The part of the failure log that memory has. It reads every record, so it belongs on a compute thread.
+    /// The part of the failure log that memory has. It may read every record, so it belongs on a compute thread.
     #[must_use]
     pub fn coverage(&self) -> MemoryCoverage {
         let mut kept_from: Vec<(FailureClass, WallMs)> = Vec::new();
@@ -198,12 +198,10 @@ impl RecentRequests {
         ] {
             kept_from.extend(self.ring(class).map(|ring| (logged, ring.records.lock().kept_from())));
         }
-        let latest: Option<WallMs> = kept_from.iter().map(|(_class, from)| *from).max();
+        let latest = kept_from.iter().map(|(_class, from)| *from).max().unwrap_or_default();
         let (rings, _kept_from) = self.snapshot();
-        let positions =
-            rings.iter().flat_map(|ring| ring.since(WallMs::default())).map(|(row, ..)| row.position());
-        let earlier = positions.filter(|position| Some(position.ended) <= latest);
-        MemoryCoverage { kept_from, earlier: earlier.map(|position| position.request).collect() }
+        let earlier = rings.iter().flat_map(|ring| ring.ended_in(WallMs::default()..=latest));
+        MemoryCoverage { kept_from, earlier: earlier.map(|(row, ..)| row.position().request).collect() }
     }
 
     /// Looks a request up for a node in `reader`'s region. It reads every record, so it belongs on a compute thread.
@@ -211,7 +209,8 @@ impl RecentRequests {
     pub fn find(&self, query: &FindQuery, reader: &RegionName) -> FindReply {
         let (rings, _kept_from) = self.snapshot();
         let request = query.request.to_string();
-        let mut records = rings.iter().flat_map(|ring| ring.since(WallMs::default()));
+        let mut records =
+            rings.iter().flat_map(|ring| ring.ended_in(WallMs::default()..=WallMs::from_millis(u64::MAX)));
         let found = records.find(|(row, ..)| row.request == request);
         match found.filter(|(row, ..)| query.tenants.includes(row.tenant.as_ref())) {
             None => FindReply::default(),

@@ -4,9 +4,11 @@
 //! of the requests in flight, and keep the allocator from returning that memory. So they are packed into large blocks.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use base::WallMs;
+use runtime::Lock;
 use wire::catalog::Residency;
 use wire::codec;
 
@@ -29,8 +31,8 @@ pub(super) struct Ring {
 struct Block {
     /// For each record, its three parts, each after its length.
     bytes: Vec<u8>,
-    /// The latest end of a record.
-    latest: WallMs,
+    /// The earliest and the latest end of a record.
+    ends: Option<(WallMs, WallMs)>,
 }
 
 /// A record in a ring.
@@ -60,18 +62,14 @@ impl Ring {
 
     /// Adds the record of a request that ended at `ended`, and evicts the oldest to make room.
     pub(super) fn push(&mut self, ended: WallMs, record: Record<'_>) {
-        let parts = [record.summary, record.timeline, record.decision];
-        let size: usize = parts.iter().map(|part| size_of::<usize>() + part.len()).sum();
+        let size = record.size();
         if self.blocks.back().is_none_or(|last| last.bytes.capacity() - last.bytes.len() < size) {
             self.add_block(size.max(self.max_bytes / BLOCKS));
         }
         // A block is copied if a search is reading it.
-        let Some(block) = self.blocks.back_mut().map(Arc::make_mut) else { return };
-        block.bytes.reserve_exact(size);
-        block.latest = block.latest.max(ended);
-        for part in parts {
-            block.bytes.extend_from_slice(&part.len().to_ne_bytes());
-            block.bytes.extend_from_slice(part);
+        if let Some(block) = self.blocks.back_mut().map(Arc::make_mut) {
+            block.bytes.reserve_exact(size);
+            block.push(ended, record);
         }
     }
 
@@ -81,29 +79,68 @@ impl Ring {
             && let Some(oldest) = self.blocks.pop_front()
         {
             bytes -= oldest.bytes.capacity();
-            self.kept_from = self.kept_from.max(oldest.latest);
+            self.kept_from =
+                oldest.ends.map_or(self.kept_from, |(_earliest, latest)| latest.max(self.kept_from));
         }
         self.blocks.push_back(Arc::new(Block { bytes: Vec::with_capacity(capacity), ..Block::default() }));
     }
 
-    /// Removes the records whose rows `is_removed` selects.
-    pub(super) fn remove(&mut self, is_removed: impl Fn(&RequestRow) -> bool) {
-        for block in std::mem::take(&mut self.blocks) {
-            for (row, _residency, record) in block.records() {
-                if !is_removed(&row) {
-                    self.push(row.ended, record);
-                }
+    /// Removes the records whose rows `is_removed` selects. It holds the lock only to replace a block.
+    pub(super) fn remove(ring: &Lock<Self>, is_removed: impl Fn(&RequestRow) -> bool) {
+        let mut locked = ring.lock();
+        let blocks = locked.blocks.clone();
+        // A block without room makes the next record start a new one, so the others no longer change.
+        locked.blocks.push_back(Arc::default());
+        drop(locked);
+        for block in blocks {
+            let mut kept = Block::default();
+            for (row, _residency, record) in block.records().filter(|(row, ..)| !is_removed(row)) {
+                kept.push(row.ended, record);
+            }
+            kept.bytes.shrink_to_fit();
+            if let Some(current) = ring.lock().blocks.iter_mut().find(|other| Arc::ptr_eq(other, &block)) {
+                *current = Arc::new(kept);
             }
         }
+        ring.lock().blocks.retain(|block| !block.bytes.is_empty());
     }
 
-    /// The records that ended at `from` or later, and some earlier ones.
-    pub(super) fn since(&self, from: WallMs) -> impl Iterator<Item = (RequestRow, Residency, Record<'_>)> {
-        self.blocks.iter().filter(move |block| block.latest >= from).flat_map(|block| block.records())
+    /// The records that ended in `period`.
+    pub(super) fn ended_in(
+        &self,
+        period: RangeInclusive<WallMs>,
+    ) -> impl Iterator<Item = (RequestRow, Residency, Record<'_>)> {
+        let (from, to) = (*period.start(), *period.end());
+        self.blocks
+            .iter()
+            .filter(move |block| {
+                block.ends.is_some_and(|(earliest, latest)| earliest <= to && from <= latest)
+            })
+            .flat_map(|block| block.records())
+            .filter(move |(row, ..)| period.contains(&row.ended))
+    }
+}
+
+impl Record<'_> {
+    const fn parts(&self) -> [&[u8]; 3] {
+        [self.summary, self.timeline, self.decision]
+    }
+
+    fn size(&self) -> usize {
+        self.parts().iter().map(|part| size_of::<usize>() + part.len()).sum()
     }
 }
 
 impl Block {
+    fn push(&mut self, ended: WallMs, record: Record<'_>) {
+        let (earliest, latest) = self.ends.unwrap_or((ended, ended));
+        self.ends = Some((earliest.min(ended), latest.max(ended)));
+        for part in record.parts() {
+            self.bytes.extend_from_slice(&part.len().to_ne_bytes());
+            self.bytes.extend_from_slice(part);
+        }
+    }
+
     fn records(&self) -> impl Iterator<Item = (RequestRow, Residency, Record<'_>)> {
         let mut rest = self.bytes.as_slice();
         let mut next_part = move || {
