@@ -134,12 +134,12 @@ pub struct Expectations {
     /// The healed mesh is whole again within this.
     pub converge_within: DurationRange,
     /// Every call of a sustained region gets the first byte of an answer within this. One that a node may have
-    /// received before it fell silent has six seconds more.
+    /// received before it fell silent has 4.5 s more.
     pub answered_within: Option<DurationRange>,
     /// Every call of a sustained region ends within this, with or without an answer. For one that was in progress at the
     /// first fault, the time counts from there.
     pub ended_within: Option<DurationRange>,
-    /// Whether no call may reach a model server twice.
+    /// Whether no call may reach a model server twice, except one that was on its way when a link was cut.
     pub sent_once: bool,
     /// Codes that some call must be refused with.
     pub refused: Vec<String>,

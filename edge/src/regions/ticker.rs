@@ -319,7 +319,7 @@ impl RegionTicker {
         let late = edges.iter().filter(|edge| self.regions.neighbours.lock().is_late(&edge.name, now));
         let doubted: BTreeSet<_> = late.map(|edge| &edge.region).collect();
         for (position, edge) in edges.iter().enumerate() {
-            let Some(link) = self.edge.mesh.live(&edge.name) else { continue };
+            let Some(link) = self.edge.mesh.open(&edge.name) else { continue };
             let is_sibling = edge.region == self.edge.region;
             let is_watched =
                 !keeps_idle || doubted.contains(&edge.region) || self.edge.mesh.calls(&edge.name) > 0;
@@ -397,7 +397,7 @@ impl RegionTicker {
     /// node is alive.
     fn probe_central(&self, nodes: &[NodeAddr]) {
         let central = nodes.iter().filter(|node| node.role == Role::Central);
-        for link in central.filter_map(|node| self.edge.mesh.live(&node.name)) {
+        for link in central.filter_map(|node| self.edge.mesh.open(&node.name)) {
             link.send_datagram(&LoadDatagram {
                 sequence: self.ticks,
                 receives_nothing: false,

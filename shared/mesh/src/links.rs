@@ -171,6 +171,13 @@ impl PeerLinks {
         link.and_then(|link| link.live())
     }
 
+    /// As [`Self::live`], but also if the connection is stale. Probes on it let its calls go on soon after an outage.
+    #[must_use]
+    pub fn open(&self, node: &Name) -> Option<MeshConnection> {
+        let link = self.shared.links.lock().get(node).cloned();
+        link.and_then(|link| link.open())
+    }
+
     /// The round-trip time of each open connection.
     #[must_use]
     pub fn rtts(&self) -> Vec<(Name, Duration)> {
@@ -359,12 +366,16 @@ impl PeerLink {
         }
     }
 
-    fn live(&self) -> Option<MeshConnection> {
+    fn open(&self) -> Option<MeshConnection> {
         let mut live = self.live.lock();
         if live.as_ref().is_some_and(|connection| !connection.is_open()) {
             *live = None;
         }
-        live.clone().filter(|connection| !connection.liveness().is_stale())
+        live.clone()
+    }
+
+    fn live(&self) -> Option<MeshConnection> {
+        self.open().filter(|connection| !connection.liveness().is_stale())
     }
 }
 

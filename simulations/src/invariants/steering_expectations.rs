@@ -1,7 +1,7 @@
 //! The scenario's steering expectations hold: a lost region is detected in time, calls go to the expected regions, and
 //! no call fails or waits long for its first byte.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::Mono;
@@ -9,13 +9,15 @@ use base::Mono;
 use super::{Violation, violation};
 use crate::evidence::Evidence;
 use crate::figures::sustained_calls;
-use crate::history::{CallOutcome, ObservedCall, ServedEnd};
+use crate::history::{CallOutcome, ObservedCall, ServedEnd, ServedRequest};
 use crate::scenario::{ExpectedLogLine, ExpectedShare};
 
 /// How long an edge leaves a call with a silent node that may have received it.
-const MAX_SILENCE: Duration = Duration::from_secs(6);
+const MAX_SILENCE: Duration = Duration::from_millis(4_500);
 /// The precision with which an edge knows when a link failed.
 const UNCERTAINTY: Duration = Duration::from_millis(600);
+/// A node acknowledges a request within this time after it arrives.
+const ACK_DELAY: Duration = Duration::from_millis(25);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let expect = &evidence.facts.expect;
@@ -102,16 +104,57 @@ fn overdue(evidence: &Evidence, struck: Mono) -> Option<String> {
 }
 
 fn repeated(evidence: &Evidence) -> Option<String> {
-    let mut seen = BTreeSet::new();
-    let call =
-        evidence.history.served.iter().filter_map(|served| served.call).find(|call| !seen.insert(*call))?;
-    evidence.facts.expect.sent_once.then(|| format!("call {call} reached a model server twice"))
+    if !evidence.facts.expect.sent_once {
+        return None;
+    }
+    let mut arrivals = BTreeMap::new();
+    let call = evidence.history.served.iter().find_map(|served| {
+        let call = served.call?;
+        let earlier = arrivals.insert(call, served)?;
+        (!lost_its_acknowledgement(evidence, earlier)).then_some(call)
+    })?;
+    Some(format!("call {call} reached a model server twice"))
+}
+
+/// Whether the request was on its way when its link was cut. Its edge cannot tell it from one that never arrived.
+fn lost_its_acknowledgement(evidence: &Evidence, served: &ServedRequest) -> bool {
+    let Some(call) = evidence.history.calls.iter().find(|call| Some(call.id) == served.call) else {
+        return false;
+    };
+    let is_on_path = |machine: &String| *machine == call.edge || Some(machine) == served.by.as_ref();
+    evidence.history.struck.iter().any(|fault| {
+        fault.what == "partition"
+            && fault.machines.iter().any(is_on_path)
+            && (call.started..=served.asked + ACK_DELAY).contains(&fault.at)
+            && served.asked < fault.at + UNCERTAINTY
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::invariants::samples;
+
+    #[test]
+    fn a_call_may_arrive_twice_only_if_it_was_on_its_way_at_a_cut() {
+        // The call starts at 100 ms, and first arrives at 110.
+        let is_violated = |(what, machine, ms)| {
+            let mut evidence = samples::evidence();
+            evidence.facts.expect.sent_once = true;
+            evidence.history.struck.push(samples::struck(what, machine, ms));
+            let again = ServedRequest { asked: samples::served().asked + MAX_SILENCE, ..samples::served() };
+            evidence.history.served.push(again);
+            repeated(&evidence).is_some()
+        };
+        assert!(!is_violated(("partition", "edge-eu", 105)));
+        let others = [
+            ("partition", "edge-eu", 99),
+            ("partition", "edge-eu", 140),
+            ("partition", "edge-us", 105),
+            ("pause", "edge-eu", 105),
+        ];
+        assert_eq!(others.map(is_violated), [true; 4]);
+    }
 
     #[test]
     fn each_expectation_that_is_missed_is_told() {

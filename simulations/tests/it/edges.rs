@@ -445,9 +445,9 @@ impl EdgeFixture {
         let took = self.world.now().since(began);
         assert_eq!(answer.status, 200, "{model}, stream {stream}, after {took:?}: {answer:?}");
         assert!(answer.text.contains(server), "{model}, stream {stream}: {answer:?}");
-        // A call stays with a silent link for up to six seconds, and no one waits for a dial that gets no answer; the rest is the
+        // A call stays with a silent link for up to 4.5 s, and no one waits for a dial that gets no answer; the rest is the
         // other path's round trips and the model server's own time.
-        assert!(took < 15 * SECOND / 2, "{model}, stream {stream}: {took:?}");
+        assert!(took < 6 * SECOND, "{model}, stream {stream}: {took:?}");
     }
 
     async fn attached_to(&self) -> Option<String> {

@@ -28,8 +28,9 @@ use crate::regions::{InFlightGuard, PlannedAttempt};
 
 /// Interval at which a call to a silent node checks its detour, or looks for another path.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a call that a node may have received outlasts that node's silence, if it has another path.
-const MAX_SILENCE: Duration = Duration::from_secs(6);
+/// How long a call that a node may have received outlasts that node's silence, if it has another path: an outage of
+/// 4 s, the next probe and its round trip.
+const MAX_SILENCE: Duration = Duration::from_millis(4_500);
 /// The silence after which a call that its node has not acknowledged fails, although it has no other path.
 const LAST_PATH_SILENCE: Duration = Duration::from_secs(2);
 /// Such a call waits at least this long, in which a node that has just returned is noticed.

@@ -23,9 +23,9 @@ impl PeerLinks {
     #[must_use]
     pub fn calls(&self, node: &base::Name) -> usize {
         let Some(link) = self.shared.links.lock().get(node).cloned() else { return 0 };
-        let live = link.live();
+        let first = link.open();
         let spares = link.open_spares();
-        live.iter().chain(&spares).map(|connection| connection.liveness().calls()).sum()
+        first.iter().chain(&spares).map(|connection| connection.liveness().calls()).sum()
     }
 
     async fn spare(&self, first: &MeshConnection) -> Option<MeshConnection> {
