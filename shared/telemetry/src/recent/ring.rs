@@ -73,16 +73,21 @@ impl Ring {
         }
     }
 
+    /// Adds an empty block. It reuses an evicted one, because a freed block leaves a hole in the allocator's page.
     fn add_block(&mut self, capacity: usize) {
-        let mut bytes = capacity + self.blocks.iter().map(|block| block.bytes.capacity()).sum::<usize>();
-        while bytes > self.max_bytes
+        let mut total = capacity + self.blocks.iter().map(|block| block.bytes.capacity()).sum::<usize>();
+        let mut reusable = None;
+        while total > self.max_bytes
             && let Some(oldest) = self.blocks.pop_front()
         {
-            bytes -= oldest.bytes.capacity();
+            total -= oldest.bytes.capacity();
             self.kept_from =
                 oldest.ends.map_or(self.kept_from, |(_earliest, latest)| latest.max(self.kept_from));
+            reusable = Arc::into_inner(oldest).filter(|block| block.bytes.capacity() == capacity);
         }
-        self.blocks.push_back(Arc::new(Block { bytes: Vec::with_capacity(capacity), ..Block::default() }));
+        let mut bytes = reusable.map_or_else(|| Vec::with_capacity(capacity), |block| block.bytes);
+        bytes.clear();
+        self.blocks.push_back(Arc::new(Block { bytes, ends: None }));
     }
 
     /// Removes the records whose rows `is_removed` selects. It holds the lock only to replace a block.
