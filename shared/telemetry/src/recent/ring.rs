@@ -115,7 +115,8 @@ impl Ring {
         &self,
         period: RangeInclusive<WallMs>,
     ) -> impl Iterator<Item = (RequestRow, Residency, Record<'_>)> {
-        let (from, to) = (*period.start(), *period.end());
+        let from = *period.start();
+        let to = *period.end();
         self.blocks
             .iter()
             .filter(move |block| {
