@@ -116,7 +116,7 @@ impl CallReporter {
         let names: std::collections::BTreeSet<_> = deleted.iter().map(|id| id.name.clone()).collect();
         self.refusals.erase(|tenant| names.contains(tenant));
         let recent = self.recent.clone();
-        // The work is dropped only if the node stops, and its memory goes with it.
+        // This fails only if the node stops or the work panics.
         self.node
             .host
             .compute(move || recent.erase(&|tenant| names.contains(tenant)))
