@@ -51,8 +51,8 @@ async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
         edge.dispatcher.egress().chunks().set_tenants(&current.catalog().tenants);
         let deleted = previous.catalog().tenants_missing_in(current.catalog());
         if !deleted.is_empty() {
+            edge.reporter.erase(&deleted);
             edge.dispatcher.egress().erase_captures(&deleted);
-            edge.reporter.erase(&deleted).await;
             schedule.restart(edge.host.now());
         }
         if schedule.take_due(edge.host.now()) {

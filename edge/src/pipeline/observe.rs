@@ -112,16 +112,10 @@ impl CallReporter {
     }
 
     /// Removes the recent requests and refusals of deleted tenants.
-    pub(crate) async fn erase(&self, deleted: &[base::TenantId]) {
-        let names: std::collections::BTreeSet<_> = deleted.iter().map(|id| id.name.clone()).collect();
+    pub(crate) fn erase(&self, deleted: &[base::TenantId]) {
+        let names: std::collections::BTreeSet<_> = deleted.iter().map(|id| &id.name).collect();
+        self.recent.erase(&|tenant| names.contains(tenant));
         self.refusals.erase(|tenant| names.contains(tenant));
-        let recent = self.recent.clone();
-        // This fails only if the node stops or the work panics.
-        self.node
-            .host
-            .compute(move || recent.erase(&|tenant| names.contains(tenant)))
-            .await
-            .unwrap_or_default();
     }
 
     /// Whether the caller's tenant was deleted during the request, of which the edge then keeps no record.

@@ -6,11 +6,11 @@
 mod filter;
 mod query;
 mod record;
-mod ring;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use base::{Mono, RegionName, RequestId, TenantName, WallMs};
@@ -24,8 +24,9 @@ pub use query::{FindQuery, FindReply, RecentQuery, SearchCursor, SearchQuery, Se
 pub use record::{
     HistogramBucket, RequestMark, RequestRow, RequestTimeline, TimelineAttempt, TimelineHold, TimelineHop,
 };
-use ring::{Record, Ring};
 
+/// An allowance for an entry's row and bookkeeping, in bytes.
+const ENTRY_BYTES: usize = 768;
 /// A timeline above this size is kept without its routing decision.
 const MAX_TIMELINE_BYTES: usize = 32 * 1024;
 /// The target rate of failures and of refusals, as a multiple of that of successes.
@@ -99,8 +100,43 @@ impl MemoryCoverage {
 #[derive(Debug)]
 struct ClassRing {
     class: RecentClass,
+    max_bytes: usize,
     sampler: AdaptiveSampler,
-    records: Lock<Ring>,
+    state: Lock<RingState>,
+}
+
+#[derive(Debug)]
+struct RingState {
+    /// Oldest first.
+    entries: VecDeque<Arc<RecentEntry>>,
+    bytes: usize,
+    /// The end of the last evicted record, or else the start of the edge.
+    kept_from: WallMs,
+}
+
+#[derive(Debug)]
+struct RecentEntry {
+    id: RequestId,
+    row: RequestRow,
+    /// A [`RequestTimeline`] as JSON, which is smaller than the value and has a known size.
+    timeline: Box<str>,
+    /// The timeline's routing decision as JSON; empty if there is none.
+    decision: Box<str>,
+    residency: Residency,
+}
+
+impl RecentEntry {
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.timeline.len() + self.decision.len()
+    }
+
+    fn position(&self) -> SearchCursor {
+        SearchCursor { ended: self.row.ended, request: self.id }
+    }
+
+    fn tenant(&self) -> Option<&TenantName> {
+        self.row.tenant.as_ref()
+    }
 }
 
 impl RecentRequests {
@@ -111,8 +147,9 @@ impl RecentRequests {
             let (share, factor) = class.limits();
             ClassRing {
                 class,
+                max_bytes: limits.bytes / 16 * share,
                 sampler: AdaptiveSampler::new(limits.per_second.saturating_mul(factor)),
-                records: Lock::new(Ring::new(limits.bytes / 16 * share, now)),
+                state: Lock::new(RingState { entries: VecDeque::new(), bytes: 0, kept_from: now }),
             }
         };
         let classes =
@@ -142,21 +179,31 @@ impl RecentRequests {
         decision: Option<String>,
         residency: Residency,
     ) {
-        let (Some(ring), Some(summary)) = (self.ring(class), ring::encode_summary(&row, &residency)) else {
-            return;
-        };
+        let (Some(ring), Ok(id)) = (self.ring(class), row.request.parse::<RequestId>()) else { return };
         // A timeline has only strings, numbers and lists, so serialization cannot fail.
-        let timeline = serde_json::to_vec(&timeline).unwrap_or_default();
-        let decision =
-            decision.filter(|json| timeline.len() + json.len() <= MAX_TIMELINE_BYTES).unwrap_or_default();
-        let record = Record { summary: &summary, timeline: &timeline, decision: decision.as_bytes() };
-        ring.records.lock().push(row.ended, record);
+        let timeline: Box<str> = serde_json::to_string(&timeline).unwrap_or_default().into();
+        let decision = decision
+            .filter(|json| timeline.len() + json.len() <= MAX_TIMELINE_BYTES)
+            .unwrap_or_default()
+            .into();
+        let entry = Arc::new(RecentEntry { id, row, timeline, decision, residency });
+        let mut state = ring.state.lock();
+        state.bytes += entry.bytes();
+        state.entries.push_back(entry);
+        while state.bytes > ring.max_bytes
+            && let Some(oldest) = state.entries.pop_front()
+        {
+            state.bytes -= oldest.bytes();
+            state.kept_from = state.kept_from.max(oldest.row.ended);
+        }
     }
 
-    /// Removes the records of the tenants that are deleted. It reads every record, so it belongs on a compute thread.
+    /// Removes the records of the tenants that are deleted.
     pub fn erase(&self, is_deleted: &dyn Fn(&TenantName) -> bool) {
         for ring in self.0.iter().flat_map(|rings| rings.iter()) {
-            Ring::remove(&ring.records, |row| row.tenant.as_ref().is_some_and(is_deleted));
+            let mut state = ring.state.lock();
+            state.entries.retain(|entry| !entry.tenant().is_some_and(is_deleted));
+            state.bytes = state.entries.iter().map(|entry| entry.bytes()).sum();
         }
     }
 
@@ -164,30 +211,30 @@ impl RecentRequests {
     #[must_use]
     pub fn search(&self, query: &SearchQuery, reader: &RegionName) -> SearchReply {
         let mut reply = SearchReply { histogram: query.empty_histogram(), ..SearchReply::default() };
-        let (rings, kept_from) = self.snapshot();
+        let (entries, kept_from) = self.snapshot();
         reply.kept_from = kept_from.unwrap_or(query.to);
-        let mut page = BTreeMap::new();
-        let records = rings.iter().flat_map(|ring| ring.ended_in(query.from..=query.to));
-        for (row, residency, _record) in records.filter(|(row, ..)| query.matches(row)) {
-            if !residency.allows(reader) {
+        let mut page = Vec::new();
+        for entry in entries.iter().filter(|entry| query.matches(&entry.row)) {
+            if !entry.residency.allows(reader) {
                 reply.withheld += 1;
                 continue;
             }
-            reply.sampled |= row.weight > 1;
-            query.count(&mut reply.histogram, &row);
-            let position = row.position();
-            if query.before.is_none_or(|cursor| position < cursor) {
-                page.insert(position, row);
-            }
-            if page.len() > query.limit {
-                page.pop_first();
+            reply.sampled |= entry.row.weight > 1;
+            query.count(&mut reply.histogram, &entry.row);
+            if query.before.is_none_or(|cursor| entry.position() < cursor) {
+                page.push(entry);
             }
         }
-        reply.rows = page.into_values().rev().collect();
+        if page.len() > query.limit {
+            page.select_nth_unstable_by_key(query.limit, |entry| Reverse(entry.position()));
+            page.truncate(query.limit);
+        }
+        page.sort_unstable_by_key(|entry| Reverse(entry.position()));
+        reply.rows = page.into_iter().map(|entry| entry.row.clone()).collect();
         reply
     }
 
-    /// The part of the failure log that memory has. It may read every record, so it belongs on a compute thread.
+    /// The part of the failure log that memory has. It reads every record, so it belongs on a compute thread.
     #[must_use]
     pub fn coverage(&self) -> MemoryCoverage {
         let mut kept_from: Vec<(FailureClass, WallMs)> = Vec::new();
@@ -196,30 +243,25 @@ impl RecentRequests {
             (FailureClass::Refused, RecentClass::Refused),
             (FailureClass::Anonymous, RecentClass::Anonymous),
         ] {
-            kept_from.extend(self.ring(class).map(|ring| (logged, ring.records.lock().kept_from())));
+            kept_from.extend(self.ring(class).map(|ring| (logged, ring.state.lock().kept_from)));
         }
-        let latest = kept_from.iter().map(|(_class, from)| *from).max().unwrap_or_default();
-        let (rings, _kept_from) = self.snapshot();
-        let earlier = rings.iter().flat_map(|ring| ring.ended_in(WallMs::default()..=latest));
-        MemoryCoverage { kept_from, earlier: earlier.map(|(row, ..)| row.position().request).collect() }
+        let latest: Option<WallMs> = kept_from.iter().map(|(_class, from)| *from).max();
+        let earlier = self.snapshot().0.into_iter().filter(|entry| Some(entry.row.ended) <= latest);
+        MemoryCoverage { kept_from, earlier: earlier.map(|entry| entry.id).collect() }
     }
 
     /// Looks a request up for a node in `reader`'s region. It reads every record, so it belongs on a compute thread.
     #[must_use]
     pub fn find(&self, query: &FindQuery, reader: &RegionName) -> FindReply {
-        let (rings, _kept_from) = self.snapshot();
-        let request = query.request.to_string();
-        let mut records =
-            rings.iter().flat_map(|ring| ring.ended_in(WallMs::default()..=WallMs::from_millis(u64::MAX)));
-        let found = records.find(|(row, ..)| row.request == request);
-        match found.filter(|(row, ..)| query.tenants.includes(row.tenant.as_ref())) {
+        let (entries, _kept_from) = self.snapshot();
+        let found = entries.iter().find(|entry| entry.id == query.request);
+        match found.filter(|entry| query.tenants.includes(entry.tenant())) {
             None => FindReply::default(),
-            Some((_row, residency, _record)) if !residency.allows(reader) => FindReply::withheld(),
-            Some((row, _residency, record)) => {
-                let mut timeline: RequestTimeline =
-                    serde_json::from_slice(record.timeline).unwrap_or_default();
-                timeline.decision = serde_json::from_slice(record.decision).ok();
-                FindReply { recent: Some((row, timeline)), ..FindReply::default() }
+            Some(entry) if !entry.residency.allows(reader) => FindReply::withheld(),
+            Some(entry) => {
+                let mut timeline: RequestTimeline = serde_json::from_str(&entry.timeline).unwrap_or_default();
+                timeline.decision = serde_json::from_str(&entry.decision).ok();
+                FindReply { recent: Some((entry.row.clone(), timeline)), ..FindReply::default() }
             }
         }
     }
@@ -228,17 +270,17 @@ impl RecentRequests {
         self.0.as_ref()?.iter().find(|ring| ring.class == class)
     }
 
-    /// All records, and the time from which those of known callers are complete; `None` if the store is off.
-    fn snapshot(&self) -> (Vec<Ring>, Option<WallMs>) {
-        let mut rings = Vec::new();
+    /// All entries, and the time from which those of known callers are complete; `None` if the store is off.
+    fn snapshot(&self) -> (Vec<Arc<RecentEntry>>, Option<WallMs>) {
+        let mut entries = Vec::new();
         let mut kept_from = None;
         for ring in self.0.iter().flat_map(|rings| rings.iter()) {
-            let records = ring.records.lock().clone();
+            let state = ring.state.lock();
+            entries.extend(state.entries.iter().cloned());
             if ring.class != RecentClass::Anonymous {
-                kept_from = kept_from.max(Some(records.kept_from()));
+                kept_from = kept_from.max(Some(state.kept_from));
             }
-            rings.push(records);
         }
-        (rings, kept_from)
+        (entries, kept_from)
     }
 }

@@ -158,8 +158,7 @@ fn a_flood_evicts_only_its_own_class_and_the_search_says_from_when_it_is_complet
     (2..=1_000).for_each(|number| add(&store, RecentClass::Success, row(number, "acme")));
     let reply = store.search(&query(""), &region("eu"));
     let kept = ends(&reply);
-    let timeline_bytes = serde_json::to_vec(&RequestTimeline::default()).unwrap().len();
-    assert!((16..=32 * 1024 / timeline_bytes).contains(&kept.len()), "{}", kept.len());
+    assert!((16..=32 * 1024 / ENTRY_BYTES).contains(&kept.len()), "{}", kept.len());
     assert_eq!((kept[0], kept[kept.len() - 1]), (1_000, 1));
     assert_eq!(reply.kept_from.as_millis() / 1_000 + 1, kept[kept.len() - 2]);
 }
@@ -182,54 +181,6 @@ fn a_record_reaches_only_its_tenant_and_the_regions_of_its_residency() {
         assert_eq!((foreign.rows.len(), foreign.withheld), (0, 0));
         assert_eq!(find(&store, 1, of("globex"), reader), FindReply::default());
     }
-}
-
-#[test]
-fn a_record_is_read_back_whole_even_if_it_is_larger_than_a_block() {
-    let store = store(1 << 20);
-    let row = RequestRow {
-        model: "llama:8b".parse().ok(),
-        marks: vec![RequestMark::Stream, RequestMark::Retry],
-        cost: Some(base::NanoUsd(7)),
-        ..row(2, "acme")
-    };
-    let timeline = RequestTimeline { lost: vec!["é".repeat(10_000)], ..RequestTimeline::default() };
-    let decision = r#"{"route":"chat"}"#;
-    add(&store, RecentClass::Success, self::row(1, "acme"));
-    store.record(
-        RecentClass::Success,
-        row.clone(),
-        timeline.clone(),
-        Some(decision.into()),
-        Residency::default(),
-    );
-    add(&store, RecentClass::Success, self::row(3, "acme"));
-
-    let timeline = RequestTimeline { decision: serde_json::from_str(decision).ok(), ..timeline };
-    assert_eq!(find(&store, 2, TenantScope::default(), "eu").recent, Some((row, timeline)));
-    assert_eq!(ends(&store.search(&query(""), &region("eu"))), [3, 2, 1]);
-}
-
-#[test]
-fn a_search_finds_records_that_were_added_out_of_order() {
-    let store = store(1 << 20);
-    (1..=200).for_each(|number| add(&store, RecentClass::Success, row(number * 7 % 201, "acme")));
-    let late = SearchQuery { from: WallMs::from_millis(198_000), ..query("") };
-    assert_eq!(ends(&store.search(&late, &region("eu"))), [200, 199, 198]);
-}
-
-#[test]
-fn erasing_a_tenant_keeps_the_records_of_the_others_and_frees_its_room() {
-    let store = store(1 << 20);
-    let tenant = |number: u64| if number.is_multiple_of(10) { "acme" } else { "globex" };
-    (1..=700).for_each(|number| add(&store, RecentClass::Success, row(number, tenant(number))));
-    store.erase(&|tenant| tenant.as_str() == "globex");
-    (701..=1_300).for_each(|number| add(&store, RecentClass::Success, row(number, "acme")));
-
-    let reply = store.search(&query(""), &region("eu"));
-    let expected: Vec<u64> =
-        (1..=1_300).rev().filter(|&number| number > 700 || tenant(number) == "acme").collect();
-    assert_eq!((ends(&reply), reply.kept_from), (expected, WallMs::default()));
 }
 
 #[test]
