@@ -62,7 +62,7 @@ impl RunEnvironment {
         last
     }
 
-    /// Sets the limit of every budget and provider to its smallest unit; `None` when no central node took the change.
+    /// Sets the limit of every budget, end user and provider to its smallest unit; `None` when no central node took the change.
     async fn lower_limits(&self) -> Option<()> {
         let operator = &self.operations.operator;
         for node in &self.centrals() {
@@ -82,8 +82,12 @@ impl RunEnvironment {
 
 fn lowered(mut budget: Value) -> Value {
     let is_money = budget.get("unit").is_some_and(|unit| unit == "usd");
+    let smallest = if is_money { json!("0.000000001") } else { json!(1) };
+    if let Some(limits) = budget.get_mut("user_limits").and_then(Value::as_object_mut) {
+        limits.values_mut().for_each(|limit| limit.clone_from(&smallest));
+    }
     if let Some(limit) = budget.get_mut("limit") {
-        *limit = if is_money { json!("0.000000001") } else { json!(1) };
+        *limit = smallest;
     }
     budget
 }
