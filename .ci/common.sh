@@ -17,9 +17,9 @@ node_tools=$cache/node-$(sha256sum .ci/node/package.json | cut -c1-12)
 step() { printf '\n== %s (%s s)\n' "$1" "$SECONDS"; }
 
 install_tools() {
-    if ! { command -v cc && command -v git && command -v curl && command -v jq && command -v openssl && python3 -c 'import ensurepip'; } &>/dev/null; then
+    if ! { command -v cc && command -v make && command -v git && command -v curl && command -v jq && command -v openssl && python3 -c 'import ensurepip'; } &>/dev/null; then
         apt-get update -qq
-        apt-get install -y -qq --no-install-recommends gcc libc6-dev git curl ca-certificates jq openssl python3 python3-venv
+        apt-get install -y -qq --no-install-recommends gcc make libc6-dev git curl ca-certificates jq openssl python3 python3-venv
     fi
     if [ ! -e "$python_tools/installed" ]; then
         python3 -m venv "$python_tools"
