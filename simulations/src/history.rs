@@ -310,6 +310,8 @@ pub struct ServedRequest {
     pub output: u64,
     /// The usage it told, input and output.
     pub told: Option<(u64, u64)>,
+    /// When the usage was due to leave, if that was after the finish reason.
+    pub late_usage: Option<Mono>,
 }
 
 /// How a model server ended a request.

@@ -435,6 +435,7 @@ fn streamed(
             return Some((Ok(event), Some((slot, reply, entry, token + 1))));
         }
         entry.told(reply.told_in_stream());
+        entry.delay_usage(mood.ends_after);
         entry.end(ServedEnd::Complete);
         let last = if mood.ends_after.is_some() { reply.finish() } else { reply.closing() };
         Some((Ok(Frame::data(Bytes::from(last))), None))

@@ -21,6 +21,8 @@ const FIRST_TOKEN_BYTES: u64 = 40;
 const TOKEN_BYTES: u64 = 5;
 /// The most by which usage reports may lower an estimate.
 const CALIBRATION_FACTOR: u64 = 3;
+/// The time in which a usage report goes from the server through a relay to the edge.
+const USAGE_TRANSIT: Duration = Duration::from_millis(100);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history;
@@ -75,8 +77,8 @@ fn wrong_estimate(
 ) -> Option<&'static str> {
     let whole = || attempts.iter().filter(|served| served.end == ServedEnd::Complete);
     let is_finished = call.outcome == CallOutcome::Complete || extra.left_at_finish;
-    if is_finished && whole().all(|served| served.told.is_some()) && faults_around(evidence, call).is_empty()
-    {
+    let is_reported = |served: &ServedRequest| served.told.is_some() && !is_usage_lost(evidence, served);
+    if is_finished && whole().all(|served| is_reported(served)) && faults_around(evidence, call).is_empty() {
         return Some("reported usage was replaced by an estimate");
     }
     let (input, output) = tokens(record);
@@ -100,6 +102,13 @@ fn wrong_estimate(
     }
 }
 
+/// Whether the node that read the stream crashed before it could pass on a late usage report. The client may have left by then.
+fn is_usage_lost(evidence: &Evidence, served: &ServedRequest) -> bool {
+    let (Some(reader), Some(due)) = (&served.by, served.late_usage) else { return false };
+    let mut faults = evidence.history.struck.iter().filter(|fault| fault.machines.contains(reader));
+    faults.any(|fault| fault.what == "crash" && (served.asked..due + USAGE_TRANSIT).contains(&fault.at))
+}
+
 const fn tokens(record: &EdgeRecord) -> (u64, u64) {
     (record.paid.tokens.saturating_sub(record.paid.output), record.paid.output)
 }
@@ -107,7 +116,7 @@ const fn tokens(record: &EdgeRecord) -> (u64, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::samples::of_a_tenant;
+    use crate::invariants::samples::{at, of_a_tenant, struck};
 
     fn charged(estimated: bool, (input, output): (u64, u64)) -> Evidence {
         let mut evidence = of_a_tenant();
@@ -134,6 +143,18 @@ mod tests {
         assert_eq!(finding(&evidence), "");
         evidence.history.extras.get_mut(&0).unwrap().left_at_finish = true;
         assert!(finding(&evidence).contains("replaced"));
+    }
+
+    #[test]
+    fn only_a_crash_of_the_reading_node_before_late_usage_excuses_an_estimate() {
+        for (node, ms, is_found) in [("relay", 4_900, false), ("relay", 5_200, true), ("other", 4_900, true)]
+        {
+            let mut evidence = charged(true, (5, 2));
+            evidence.history.served[0].by = Some("relay".into());
+            evidence.history.served[0].late_usage = Some(at(5_000));
+            evidence.history.struck.push(struck("crash", node, ms));
+            assert_eq!(finding(&evidence).contains("replaced"), is_found, "{node} at {ms}");
+        }
     }
 
     #[test]

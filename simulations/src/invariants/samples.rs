@@ -138,6 +138,7 @@ pub(crate) fn served() -> ServedRequest {
         input: 5,
         output: 2,
         told: Some((5, 2)),
+        late_usage: None,
     }
 }
 

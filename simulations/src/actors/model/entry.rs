@@ -1,6 +1,8 @@
 //! Records one request in a model server's log. An entry dropped before completion means that the gateway cancelled the
 //! request or the server was killed.
 
+use std::time::Duration;
+
 use crate::history::{HistoryRecorder, ServedEnd, ServedRequest};
 
 use super::reply::ParsedChatRequest;
@@ -38,6 +40,7 @@ impl RequestLogEntry {
             input: ask.input,
             output: 0,
             told: None,
+            late_usage: None,
         };
         let at = recorder.write(|history| {
             let at = history.served.len();
@@ -64,6 +67,12 @@ impl RequestLogEntry {
     /// The usage leaves.
     pub(super) fn told(&self, usage: Option<(u64, u64)>) {
         self.change(|served| served.told = usage);
+    }
+
+    /// The usage follows the finish reason after `delay`.
+    pub(super) fn delay_usage(&self, delay: Option<Duration>) {
+        let now = self.recorder.now();
+        self.change(|served| served.late_usage = delay.map(|delay| now + delay));
     }
 
     pub(super) fn end(&self, end: ServedEnd) {
