@@ -416,6 +416,17 @@ impl History {
         self.calls.get(usize::try_from(id).ok()?)
     }
 
+    /// The usage that a server told, unless it was late and the node that read the stream crashed before passing it on.
+    #[must_use]
+    pub fn delivered_usage(&self, served: &ServedRequest) -> Option<(u64, u64)> {
+        /// From the server through a relay to the edge.
+        const TRANSIT: Duration = Duration::from_millis(100);
+        let (Some(reader), Some(due)) = (&served.by, served.late_usage) else { return served.told };
+        let mut crashes =
+            self.struck.iter().filter(|fault| fault.what == "crash" && fault.machines.contains(reader));
+        served.told.filter(|_| !crashes.any(|crash| (served.asked..due + TRANSIT).contains(&crash.at)))
+    }
+
     /// The requests with a prefill for the call numbered `id`, each with the tokens of its prefill.
     pub fn continuations(&self, id: u64) -> impl Iterator<Item = (&ServedRequest, u64)> {
         let prefilled =

@@ -21,8 +21,6 @@ const FIRST_TOKEN_BYTES: u64 = 40;
 const TOKEN_BYTES: u64 = 5;
 /// The most by which usage reports may lower an estimate.
 const CALIBRATION_FACTOR: u64 = 3;
-/// The time in which a usage report goes from the server through a relay to the edge.
-const USAGE_TRANSIT: Duration = Duration::from_millis(100);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history;
@@ -77,7 +75,7 @@ fn wrong_estimate(
 ) -> Option<&'static str> {
     let whole = || attempts.iter().filter(|served| served.end == ServedEnd::Complete);
     let is_finished = call.outcome == CallOutcome::Complete || extra.left_at_finish;
-    let is_reported = |served: &ServedRequest| served.told.is_some() && !is_usage_lost(evidence, served);
+    let is_reported = |served: &ServedRequest| evidence.history.delivered_usage(served).is_some();
     if is_finished && whole().all(|served| is_reported(served)) && faults_around(evidence, call).is_empty() {
         return Some("reported usage was replaced by an estimate");
     }
@@ -100,13 +98,6 @@ fn wrong_estimate(
     } else {
         (record.cost != price).then_some("an estimate does not cost what its tokens do")
     }
-}
-
-/// Whether the node that read the stream crashed before it could pass on a late usage report. The client may have left by then.
-fn is_usage_lost(evidence: &Evidence, served: &ServedRequest) -> bool {
-    let (Some(reader), Some(due)) = (&served.by, served.late_usage) else { return false };
-    let mut faults = evidence.history.struck.iter().filter(|fault| fault.machines.contains(reader));
-    faults.any(|fault| fault.what == "crash" && (served.asked..due + USAGE_TRANSIT).contains(&fault.at))
 }
 
 const fn tokens(record: &EdgeRecord) -> (u64, u64) {

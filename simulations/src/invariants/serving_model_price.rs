@@ -24,12 +24,12 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// What the answer is worth, by each server that gave a whole one: an answer may be lost on its way, and another be had.
-/// Empty when one of them told no usage.
+/// Empty when one of them told no usage, or it was lost.
 fn worth(evidence: &Evidence, call: &ObservedCall) -> Vec<u64> {
     let served = evidence.history.served.iter();
     let whole = served.filter(|served| served.call == Some(call.id) && served.end == ServedEnd::Complete);
     let worth: Option<Vec<u64>> =
-        whole.map(|served| Some(evidence.cost(&served.model, served.told?))).collect();
+        whole.map(|served| Some(evidence.cost(&served.model, evidence.history.delivered_usage(served)?))).collect();
     worth.unwrap_or_default()
 }
 
