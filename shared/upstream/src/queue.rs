@@ -5,7 +5,7 @@
 //! Backlogged tenants are therefore served in proportion to their weights, to within one call each, and an occasional
 //! tenant is served quickly. A cancelled call advances no tag.
 //! Batch calls are served only if no interactive call can be. After [`QueueLimits::batch_aging`] a
-//! batch call counts as an interactive call of its tenant.
+//! batch call counts as an interactive call of its tenant, but at equal tags a tenant with interactive calls is first.
 //!
 //! Not every call can use a freed resource, so the caller of `next` decides which can, and names the resource that the
 //! others wait for. Tags are kept per resource ([`ResourceId`]): weights apply among tenants that compete for the same
@@ -128,6 +128,8 @@ struct QueueEntry<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     tag: u64,
+    /// Whether the tenant has only batch calls.
+    has_only_batch: bool,
     /// If the resource is overloaded, the tenant with the fewest calls is first, and then that with the newest.
     among_tenants: (usize, u64),
     /// The tenant's index in name order.
@@ -290,6 +292,9 @@ impl<T> WeightedFairQueue<T> {
                     if let Some(detector) = flow.detectors.get_mut(&(resource, priority)) {
                         detector.on_served(now);
                     }
+                    if class == Priority::Batch {
+                        flows.iter_mut().for_each(|flow| flow.end_interactive_period(resource));
+                    }
                     let state = self.resources.entry(resource).or_default();
                     state.detector.on_served(now);
                     if let Some(clock) = state.clocks.get_mut(class as usize) {
@@ -319,6 +324,7 @@ impl<T> WeightedFairQueue<T> {
                     let is_overloaded = state.is_some_and(|state| state.detector.is_overloaded());
                     candidates.push(Candidate {
                         tag: flow.tags.get(&resource).map_or(0, |tags| for_class(tags, class)).max(clock),
+                        has_only_batch: flow.has_only_batch(),
                         among_tenants: if is_overloaded { (flow.len(), !newest) } else { (0, 0) },
                         flow: at,
                         position: if flow.is_overloaded(resource, priority) { !id.0 } else { id.0 },
@@ -410,6 +416,20 @@ impl<T> TenantFlow<T> {
         let next = tag.saturating_add(STRIDE / u64::from(self.weight));
         if let Some(slot) = self.tags.entry(resource).or_default().get_mut(class as usize) {
             *slot = next;
+        }
+    }
+
+    fn has_only_batch(&self) -> bool {
+        let [interactive, _batch] = &self.queues;
+        interactive.is_empty()
+    }
+
+    /// Once batch calls get `resource`, the tenant's earlier interactive calls no longer delay its next one.
+    fn end_interactive_period(&mut self, resource: ResourceId) {
+        if self.has_only_batch()
+            && let Some([interactive, _batch]) = self.tags.get_mut(&resource)
+        {
+            *interactive = 0;
         }
     }
 

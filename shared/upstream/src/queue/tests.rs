@@ -37,10 +37,26 @@ fn batch_yields_until_it_has_aged_and_then_takes_its_turn() {
     queue.enqueue(waiter("b", 1), "third", at(3)).unwrap();
     let next = queue.next(at(10_000), |_what| Ok::<_, ResourceId>(())).unwrap();
     assert_eq!((next.item, next.priority), ("second", Priority::Interactive));
-    // Its tenant's tag is lower than that of the call served last.
+    // Both tenants have had one turn.
+    assert_eq!(served(&mut queue, at(10_000)), Some("third"));
+    queue.enqueue(waiter("b", 1), "fourth", at(10_000)).unwrap();
     let next = queue.next(at(10_000), |_what| Ok::<_, ResourceId>(())).unwrap();
     assert_eq!((next.item, next.priority, next.waited), ("batch", Priority::Batch, Duration::from_secs(10)));
-    assert_eq!(served(&mut queue, at(10_000)), Some("third"));
+    assert_eq!(served(&mut queue, at(10_000)), Some("fourth"));
+}
+
+#[test]
+fn an_occasional_interactive_call_goes_before_aged_batch_calls() {
+    let mut queue = WeightedFairQueue::new(BOUNDS);
+    for _call in 0..4 {
+        queue
+            .enqueue(QueueRequest { priority: Priority::Batch, ..waiter("bulk", 1) }, "batch", at(0))
+            .unwrap();
+    }
+    for now in [at(1_000), at(10_000)] {
+        queue.enqueue(waiter("quiet", 1), "interactive", now).unwrap();
+        assert_eq!([(); 2].map(|()| served(&mut queue, now)), [Some("interactive"), Some("batch")]);
+    }
 }
 
 #[test]
@@ -87,7 +103,7 @@ fn who_is_served_with_what_others_cannot_use_leaves_their_shares_as_they_are() {
 }
 
 proptest! {
-    /// The reference picks the smallest servable call by class, tag, tenant and arrival.
+    /// The reference picks the smallest servable call by class, tag, its tenant's priorities, tenant and arrival.
     #[test]
     fn it_serves_whom_the_plain_list_says(steps in proptest::collection::vec(step(), 1..200)) {
         let mut queue = WeightedFairQueue::new(BOUNDS);
@@ -245,12 +261,21 @@ impl ReferenceQueue {
             let fresh = now.since(one.since) < BOUNDS.batch_aging;
             usize::from(one.waiter.priority == Priority::Batch && fresh) == class
         };
+        let interactive = self.waiting.iter().filter(|one| one.waiter.priority == Priority::Interactive);
+        let interactive: BTreeSet<_> = interactive.map(|one| one.waiter.tenant.clone()).collect();
         let mut order: Vec<_> = (self.waiting.iter())
             .filter(|one| one.waiter.until > now && is_of_class(one))
-            .map(|one| (self.tag(one, class), one.waiter.tenant.clone(), one.turn))
+            .map(|one| {
+                (
+                    self.tag(one, class),
+                    !interactive.contains(&one.waiter.tenant),
+                    one.waiter.tenant.clone(),
+                    one.turn,
+                )
+            })
             .collect();
         order.sort();
-        for (tag, tenant, turn) in order {
+        for (tag, _has_only_batch, tenant, turn) in order {
             let at = self.waiting.iter().position(|one| one.turn == turn)?;
             if !can(&self.waiting[at].what) {
                 self.waiting[at].waiter.resource = lack_of(self.waiting[at].what);
@@ -261,6 +286,11 @@ impl ReferenceQueue {
             self.clocks.entry(lack).or_default()[class] = tag;
             let tags = self.tags.entry((lack, tenant)).or_default();
             tags[class] = tag + STRIDE / u64::from(served.waiter.weight.max(1));
+            for ((resource, tenant), tags) in &mut self.tags {
+                if class == 1 && *resource == lack && !interactive.contains(tenant) {
+                    tags[0] = 0;
+                }
+            }
             self.rest();
             return Some(served.what);
         }
