@@ -114,8 +114,10 @@ impl RoundController {
         if purpose == RoundPurpose::ConfirmQueue && self.last.is_some_and(is_no_faster) {
             return Some(UNLIMITED);
         }
-        let target = f64::from(round.limit_without(round.min_wait));
         let limit = f64::from(limit);
+        // Calls above the limit are left from a higher one, or are counted twice. They do not show that the server runs more.
+        let admitted = TimingSummary { calls: round.calls.min(limit), ..round };
+        let target = f64::from(admitted.limit_without(round.min_wait));
         if round.calls < limit * REACHED_SHARE && (target >= round.calls || round.calls <= self.floor) {
             self.last = None;
             return None;

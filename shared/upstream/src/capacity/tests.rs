@@ -1,5 +1,6 @@
 //! The estimator in front of simulated servers, beside the same clients without it.
 
+use base::Tokens;
 use wire::prompt::chain_hash;
 
 use super::*;
@@ -96,6 +97,21 @@ fn gauges_that_lag_behind_a_growing_queue_give_a_limit() {
         capacity.on_report(load, calls, now);
     }
     assert_eq!(capacity.limit(now), Some(3));
+}
+
+/// The first calls of the round started behind a backlog whose clients then left.
+#[test]
+fn calls_above_the_limit_raise_it_by_no_more_than_the_headroom() {
+    let sample =
+        |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(100), Tokens(80));
+    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
+    let unloaded = sample(1, 1_000);
+    let mut rounds = RoundController::new([unloaded.response / unloaded.work, 0.0], at(0));
+    for (calls, ms) in [(24, 2_000), (22, 2_000), (20, 1_000), (14, 2_000)].into_iter().chain([(8, 2_000); 4])
+    {
+        rounds.add(sample(calls, ms), at(5));
+    }
+    assert_eq!(rounds.next_limit(8, 2.0, at(8)), Some(10));
 }
 
 #[test]
