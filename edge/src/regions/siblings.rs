@@ -1,4 +1,4 @@
-//! Tells the other edges of this region at once where this one sends prompts, so that they schedule as one.
+//! Tells the other edges of this region at once where this one sends prompts and calls, so that they schedule as one.
 //!
 //! The datagrams are not retransmitted. A conversation's next turn repeats its prefixes, and the periodic load report
 //! repeats the calls in flight.

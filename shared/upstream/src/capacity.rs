@@ -72,6 +72,11 @@ impl CapacityEstimator {
         running.into_iter().chain(in_force(self.refusal_limit, now)).min()
     }
 
+    /// The mean duration of recent calls, if one has ended.
+    pub(crate) fn call_duration(&self) -> Option<Duration> {
+        Duration::try_from_secs_f64(self.call_s).ok().filter(|duration| !duration.is_zero())
+    }
+
     /// Whether the replica takes one more than `calls`.
     pub(crate) fn availability(&self, calls: u32, now: Mono) -> Availability {
         if self.limit(now).is_some_and(|limit| calls >= limit) {

@@ -66,6 +66,8 @@ pub struct ReplicaTicket {
     is_learned: bool,
     /// The learned limit when the call started.
     limit: Option<u32>,
+    /// The mean duration of the replica's calls then.
+    usual_duration: Option<Duration>,
 }
 
 impl ReplicaTicket {
@@ -81,10 +83,10 @@ impl ReplicaTicket {
         self.id
     }
 
-    /// The call's expected prefill time, while it is in the backlog.
+    /// Whether the replica's calls usually end within `time`, and this one has less prefill in the backlog.
     #[must_use]
-    pub const fn prefill(&self) -> Duration {
-        self.prefill
+    pub fn is_shorter_than(&self, time: Duration) -> bool {
+        self.usual_duration.is_some_and(|usual| usual.max(self.prefill) < time)
     }
 
     /// Whether the balancer has been told how the call ended.
@@ -396,6 +398,7 @@ impl ReplicaBalancer {
             calls_ahead,
             is_learned: false,
             limit: member.capacity.limit(now),
+            usual_duration: member.capacity.call_duration(),
             unobserved_ahead: member.unobserved(now),
             sample: CallSample {
                 input,

@@ -28,8 +28,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 fn worth(evidence: &Evidence, call: &ObservedCall) -> Vec<u64> {
     let served = evidence.history.served.iter();
     let whole = served.filter(|served| served.call == Some(call.id) && served.end == ServedEnd::Complete);
-    let worth: Option<Vec<u64>> =
-        whole.map(|served| Some(evidence.cost(&served.model, evidence.history.delivered_usage(served)?))).collect();
+    let worth: Option<Vec<u64>> = whole
+        .map(|served| Some(evidence.cost(&served.model, evidence.history.delivered_usage(served)?)))
+        .collect();
     worth.unwrap_or_default()
 }
 

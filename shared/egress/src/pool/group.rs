@@ -200,7 +200,7 @@ impl InstanceGroup {
         if let Some(scope) = scope {
             shared.prefixes.record(scope, ticket.id(), &chain, now);
         }
-        shared.prefixes.backlog_changed(&ticket);
+        shared.prefixes.load_changed(&ticket);
         let request = request.at(instance, &replicas, now);
         let chosen = ChosenSeat { replicas: &mut replicas, replica_ticket: ticket };
         InstancePermit::acquire(instance, chosen, &self.queue, shared, now, request).map(SlotResult::Acquired)

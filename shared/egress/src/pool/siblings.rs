@@ -1,5 +1,5 @@
 //! The node's prefix index, and the changes that the other edges of its region should learn at once: where prompts were
-//! sent, and the prefill that waits at each replica.
+//! sent, and the calls and the prefill that wait at each replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use super::{Egress, Groups};
 
 /// Further notes are dropped until these are taken.
 const MAX_UNSENT_NOTES: usize = 256;
-/// A shorter prefill is over before other edges could act on it.
-const MIN_ANNOUNCED_PREFILL: Duration = Duration::from_millis(40);
+/// A shorter call is over before other edges could act on it.
+const MIN_ANNOUNCED_CALL: Duration = Duration::from_millis(40);
 
 /// The [`PrefixIndex`] of a node. Clones share it. No other lock is taken while one of its own is held.
 #[derive(Clone, Debug, Default)]
@@ -39,8 +39,8 @@ struct SharedState {
 struct BalancedReplica {
     balancer: Arc<Lock<ReplicaBalancer>>,
     index: usize,
-    /// Whether its model has other replicas.
-    has_peers: bool,
+    /// Whether other edges need its current load, to choose among replicas or to learn its limit.
+    is_announced: bool,
 }
 
 #[derive(Debug, Default)]
@@ -119,11 +119,11 @@ impl SharedPrefixes {
         SiblingUpdate { notes: unsent.notes, in_flight: in_flight.collect() }
     }
 
-    /// Notes that a call enters or leaves its replica's backlog. The caller holds the balancer's lock until it has.
-    pub(super) fn backlog_changed(&self, ticket: &ReplicaTicket) {
+    /// Notes that a call starts, responds or ends. The caller holds the balancer's lock until it has.
+    pub(super) fn load_changed(&self, ticket: &ReplicaTicket) {
         let AffinityId(replica) = ticket.id();
-        if ticket.prefill() >= MIN_ANNOUNCED_PREFILL
-            && self.0.replicas.lock().get(&replica).is_some_and(|known| known.has_peers)
+        if !ticket.is_shorter_than(MIN_ANNOUNCED_CALL)
+            && self.0.replicas.lock().get(&replica).is_some_and(|known| known.is_announced)
         {
             self.announce(|unsent| unsent.replicas.extend([replica]));
         }
@@ -139,7 +139,7 @@ impl SharedPrefixes {
                     BalancedReplica {
                         balancer: Arc::clone(&group.replicas),
                         index: member.index(),
-                        has_peers,
+                        is_announced: has_peers || member.spec.has_slots(),
                     },
                 );
             }

@@ -295,6 +295,7 @@ impl InstancePermit {
             Some(outcome) => replicas.record(&mut replica_ticket, outcome, now, jitter(now)),
             None => breaker.abandon(replica_ticket.generation(), now),
         }
+        self.shared.prefixes.load_changed(&replica_ticket);
         replicas.end(replica_ticket);
         if let Some(is_empty) = self.is_empty.filter(|_| !self.is_probe) {
             replicas.record_answer(self.instance.index(), &self.tenant, is_empty, now, jitter(now));
@@ -328,7 +329,7 @@ impl InstancePermit {
         let outcome = self.success_outcome(now);
         if let Some(replica_ticket) = &mut self.replica_ticket {
             let mut replicas = self.instance.runtime.replicas.lock();
-            self.shared.prefixes.backlog_changed(replica_ticket);
+            self.shared.prefixes.load_changed(replica_ticket);
             replicas.record(replica_ticket, outcome, now, jitter(now));
         }
         self.has_response = true;
