@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use base::Mono;
 
-use super::UNLIMITED;
 use super::onset::Onset;
 use super::sample::{TimingSample, TimingSummary};
+use super::{UNLIMITED, with_headroom};
 use crate::speed::rounded;
 
 /// The bounds on the calls of a round.
@@ -115,9 +115,9 @@ impl RoundController {
             return Some(UNLIMITED);
         }
         let limit = f64::from(limit);
-        // Calls above the limit are left from a higher one, or are counted twice. They do not show that the server runs more.
-        let admitted = TimingSummary { calls: round.calls.min(limit), ..round };
-        let target = f64::from(admitted.limit_without(round.min_wait));
+        // Calls above the limit are left from a higher one. If their clients leave, one short wait does not show that all ran.
+        let running = round.running(round.min_wait).min(limit);
+        let target = f64::from(with_headroom(running, round.calls / round.total));
         if round.calls < limit * REACHED_SHARE && (target >= round.calls || round.calls <= self.floor) {
             self.last = None;
             return None;

@@ -99,19 +99,19 @@ fn gauges_that_lag_behind_a_growing_queue_give_a_limit() {
     assert_eq!(capacity.limit(now), Some(3));
 }
 
-/// The first calls of the round started behind a backlog whose clients then left.
+/// The server has 8 slots. In the first round, clients left a backlog; in the second, the backlog stands.
 #[test]
-fn calls_above_the_limit_raise_it_by_no_more_than_the_headroom() {
+fn a_backlog_above_the_limit_neither_inflates_nor_lowers_it() {
     let sample =
         |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(100), Tokens(80));
     let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
     let unloaded = sample(1, 1_000);
-    let mut rounds = RoundController::new([unloaded.response / unloaded.work, 0.0], at(0));
-    for (calls, ms) in [(24, 2_000), (22, 2_000), (20, 1_000), (14, 2_000)].into_iter().chain([(8, 2_000); 4])
-    {
-        rounds.add(sample(calls, ms), at(5));
+    for first_ms in [1_000, 3_000] {
+        let mut rounds = RoundController::new([unloaded.response / unloaded.work, 0.0], at(0));
+        rounds.add(sample(24, first_ms), at(5));
+        (0..7).for_each(|_call| rounds.add(sample(24, 3_000), at(5)));
+        assert_eq!(rounds.next_limit(8, 2.0, at(8)), Some(10), "{first_ms}");
     }
-    assert_eq!(rounds.next_limit(8, 2.0, at(8)), Some(10));
 }
 
 #[test]
