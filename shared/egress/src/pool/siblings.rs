@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{ModelName, Mono};
@@ -27,8 +28,9 @@ pub struct SharedPrefixes(Arc<SharedState>);
 #[derive(Debug, Default)]
 struct SharedState {
     index: Lock<PrefixIndex>,
-    /// `None` while the region has no other edge.
-    unsent: Lock<Option<UnsentChanges>>,
+    /// Whether the region has other edges. No changes are collected otherwise.
+    has_siblings: AtomicBool,
+    unsent: Lock<UnsentChanges>,
     changed: Notify,
     /// All replicas, by [`replica_key`].
     replicas: Lock<BTreeMap<u64, BalancedReplica>>,
@@ -99,8 +101,7 @@ impl SharedPrefixes {
 
     /// Starts or stops collecting changes.
     pub fn set_has_siblings(&self, has_siblings: bool) {
-        let mut unsent = self.0.unsent.lock();
-        *unsent = has_siblings.then(|| unsent.take().unwrap_or_default());
+        self.0.has_siblings.store(has_siblings, Ordering::Relaxed);
     }
 
     /// Waits until there may be changes to take. Cancel safe.
@@ -111,7 +112,7 @@ impl SharedPrefixes {
     /// Takes the changes to send to the region's other edges.
     #[must_use]
     pub fn take_changes(&self, now: Mono) -> SiblingUpdate {
-        let unsent = self.0.unsent.lock().as_mut().map(std::mem::take).unwrap_or_default();
+        let unsent = std::mem::take(&mut *self.0.unsent.lock());
         let in_flight = unsent.replicas.into_iter().filter_map(|replica| {
             let BalancedReplica { balancer, index, .. } = self.replica(replica)?;
             Some((replica, balancer.lock().in_flight(now).nth(index)?))
@@ -122,7 +123,8 @@ impl SharedPrefixes {
     /// Notes that a call starts, responds or ends. The caller holds the balancer's lock until it has.
     pub(super) fn load_changed(&self, ticket: &ReplicaTicket) {
         let AffinityId(replica) = ticket.id();
-        if !ticket.is_shorter_than(MIN_ANNOUNCED_CALL)
+        if self.has_siblings()
+            && !ticket.is_shorter_than(MIN_ANNOUNCED_CALL)
             && self.0.replicas.lock().get(&replica).is_some_and(|known| known.is_announced)
         {
             self.announce(|unsent| unsent.replicas.extend([replica]));
@@ -151,8 +153,13 @@ impl SharedPrefixes {
         self.0.replicas.lock().get(&key).cloned()
     }
 
+    fn has_siblings(&self) -> bool {
+        self.0.has_siblings.load(Ordering::Relaxed)
+    }
+
     fn announce(&self, add: impl FnOnce(&mut UnsentChanges)) {
-        if self.0.unsent.lock().as_mut().map(add).is_some() {
+        if self.has_siblings() {
+            add(&mut self.0.unsent.lock());
             self.0.changed.notify_one();
         }
     }
