@@ -6,6 +6,7 @@
 //! tenant is served quickly. A cancelled call advances no tag.
 //! Batch calls are served only if no interactive call can be. After [`QueueLimits::batch_aging`] a
 //! batch call counts as an interactive call of its tenant, but at equal tags a tenant with interactive calls is first.
+//! When a batch call is served before it has aged, the tenants without interactive calls lose their interactive tags.
 //!
 //! Not every call can use a freed resource, so the caller of `next` decides which can, and names the resource that the
 //! others wait for. Tags are kept per resource ([`ResourceId`]): weights apply among tenants that compete for the same
