@@ -422,8 +422,9 @@ impl History {
         /// From the server through a relay to the edge.
         const TRANSIT: Duration = Duration::from_millis(100);
         let (Some(reader), Some(due)) = (&served.by, served.late_usage) else { return served.told };
-        let mut crashes =
-            self.struck.iter().filter(|fault| fault.what == "crash" && fault.machines.contains(reader));
+        let mut crashes = self.struck.iter().filter(|fault| {
+            ["crash", "power_off", "lose_region"].contains(&fault.what) && fault.machines.contains(reader)
+        });
         served.told.filter(|_| !crashes.any(|crash| (served.asked..due + TRANSIT).contains(&crash.at)))
     }
 
