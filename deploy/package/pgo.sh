@@ -13,7 +13,7 @@ case ${1:-} in
 *) die "unknown argument $1"$'\n'"$usage" 2 ;;
 esac
 [ "$system" = linux ] || die "the training load runs only on Linux"
-require cargo rustc python3 h2load
+require cargo rustc make python3 h2load
 [ -z "${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}" ] || die "unset RUSTFLAGS and CARGO_ENCODED_RUSTFLAGS: they would replace this build's flags"
 
 work=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}/pgo")

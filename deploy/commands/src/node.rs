@@ -21,7 +21,7 @@ use crate::{files, out};
 pub(crate) use check::check;
 use paths::ResolvedPaths;
 
-/// An idle thread of the blocking pool ends after this time, which frees the empty pages that the allocator keeps for it.
+/// An idle thread of the blocking pool ends after this time, which frees the memory that the allocator keeps for it.
 /// The threads take jobs in turn, so with tokio's default of 10 s, background jobs would keep those of every burst alive.
 /// A busy edge syncs its receipts every 50 ms, and so needs no new thread for that.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
