@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Opening or appending to a write-ahead log failed.
+/// Opening, reading or appending to a write-ahead log failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
     /// Another process has the log open.
@@ -26,6 +26,14 @@ pub enum WalError {
         offset: u64,
         /// A description of the damage.
         what: &'static str,
+    },
+    /// A record cannot be read back.
+    #[error("cannot read record {seq} of the log: {why}")]
+    Read {
+        /// The record's sequence number.
+        seq: u64,
+        /// The I/O error message.
+        why: String,
     },
     /// The disk has no space for another segment. Nothing was written; a later append may succeed.
     #[error("no space left for the log")]

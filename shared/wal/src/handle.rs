@@ -11,8 +11,9 @@ use bytes::Bytes;
 use runtime::{Host, Lock};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::index::RecordIndex;
 use crate::writer::{self, WalJob, WalWriter};
-use crate::{FIRST_RESERVED_KIND, WalError, WalOptions, WalRecord, frame, recover};
+use crate::{FIRST_RESERVED_KIND, WalError, WalOptions, WalReader, WalRecord, frame, recover};
 
 /// Maximum bytes queued in memory for the writer. Further appends are rejected.
 const MAX_BACKLOG_BYTES: usize = 256 * 1024 * 1024;
@@ -24,6 +25,7 @@ pub(crate) struct WalState {
     pub(crate) backlog: AtomicUsize,
     /// The error that permanently failed the log.
     pub(crate) failed: Lock<Option<WalError>>,
+    pub(crate) index: Lock<RecordIndex>,
 }
 
 /// An open write-ahead log. Cheap to clone. The log closes once the last handle is dropped and queued records are
@@ -32,6 +34,7 @@ pub(crate) struct WalState {
 pub struct Wal {
     jobs: mpsc::UnboundedSender<WalJob>,
     shared: Arc<WalState>,
+    reader: WalReader,
     max_append: usize,
     max_record: usize,
 }
@@ -68,7 +71,8 @@ impl Wal {
         })?;
         let found = recover::recover(disk.as_ref(), dir).await?;
         tracing::debug!(dir = %dir.display(), records = found.records.len(), "log opened");
-        let shared = Arc::new(WalState::default());
+        let shared = Arc::new(WalState { index: Lock::new(found.index), ..WalState::default() });
+        let reader = WalReader::new(disk, dir, Arc::clone(&shared));
         let (jobs, queue) = mpsc::unbounded_channel();
         let writer = WalWriter::new(host, dir, options.segment_bytes, Arc::clone(&shared), found.tail);
         drop(host.spawn("wal", async move {
@@ -78,7 +82,7 @@ impl Wal {
         }));
         let usable = usize::try_from(writer::usable_bytes(options.segment_bytes)).unwrap_or(usize::MAX);
         let max_append = usable.min(options.max_record.saturating_add(frame::HEADER_LEN + frame::ALIGN));
-        Ok((Self { jobs, shared, max_append, max_record: options.max_record }, found.records))
+        Ok((Self { jobs, shared, reader, max_append, max_record: options.max_record }, found.records))
     }
 
     /// Appends one record.
@@ -106,6 +110,12 @@ impl Wal {
     /// As [`Wal::append`].
     pub fn purge_before(&self, before: u64, carry: Vec<(u8, Bytes)>) -> Result<AppendTicket, WalError> {
         self.submit(carry, |carry, done| WalJob::Purge { before, carry, done })
+    }
+
+    /// A handle for reading records back.
+    #[must_use]
+    pub fn reader(&self) -> WalReader {
+        self.reader.clone()
     }
 
     /// The error that permanently failed the log, if any.

@@ -12,6 +12,8 @@
 mod error;
 mod frame;
 mod handle;
+mod index;
+mod reader;
 mod recover;
 mod segment;
 #[cfg(test)]
@@ -20,6 +22,7 @@ mod writer;
 
 pub use error::WalError;
 pub use handle::{AppendTicket, Wal};
+pub use reader::WalReader;
 
 use bytes::Bytes;
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use runtime::{Disk, OpenMode};
 
+use crate::index::RecordIndex;
 use crate::segment::{self, ActiveSegment, SegmentHeader};
 use crate::{WalError, WalRecord, frame};
 
@@ -12,6 +13,7 @@ use crate::{WalError, WalRecord, frame};
 #[derive(Debug)]
 pub(crate) struct RecoveredLog {
     pub(crate) records: Vec<WalRecord>,
+    pub(crate) index: RecordIndex,
     pub(crate) tail: WritePosition,
 }
 
@@ -118,6 +120,7 @@ struct LastSegment {
 struct LogReader<'a> {
     dir: &'a Path,
     records: Vec<WalRecord>,
+    index: RecordIndex,
     sealed: Vec<SealedSegment>,
     last: Option<LastSegment>,
     purged: PurgeMarker,
@@ -126,9 +129,18 @@ struct LogReader<'a> {
 }
 
 impl<'a> LogReader<'a> {
-    const fn new(dir: &'a Path) -> Self {
+    fn new(dir: &'a Path) -> Self {
         let purged = PurgeMarker { before: 0, first_segment: 1 };
-        Self { dir, records: Vec::new(), sealed: Vec::new(), last: None, purged, chain: 0, next_seq: 1 }
+        Self {
+            dir,
+            records: Vec::new(),
+            index: RecordIndex::default(),
+            sealed: Vec::new(),
+            last: None,
+            purged,
+            chain: 0,
+            next_seq: 1,
+        }
     }
 
     fn corrupt(&self, id: u64, offset: u64, what: &'static str) -> WalError {
@@ -188,9 +200,11 @@ impl<'a> LogReader<'a> {
                 let payload = Bytes::copy_from_slice(found.payload);
                 self.records.push(WalRecord { seq: found.seq, kind: found.kind, payload });
             }
+            let len = frame::size(found.payload.len());
+            self.index.add(found.seq, header.id, at as u64, len);
             self.chain = found.crc;
             self.next_seq += 1;
-            at += frame::size(found.payload.len());
+            at += len;
         }
         Ok(at)
     }
@@ -206,10 +220,11 @@ impl<'a> LogReader<'a> {
             return Err(self.corrupt(first, 0, "segments before it are missing"));
         }
         self.resume_purge(disk).await?;
-        let Self { mut records, sealed, purged, chain, next_seq, .. } = self;
+        let Self { mut records, mut index, sealed, purged, chain, next_seq, .. } = self;
         records.retain(|record| record.seq >= purged.before);
+        index.purge(purged.before);
         let tail = WritePosition { sealed, active, chain, next_seq, purged_before: purged.before };
-        Ok(RecoveredLog { records, tail })
+        Ok(RecoveredLog { records, index, tail })
     }
 
     /// Zeroes the torn tail of the last segment and syncs the rest. Recovered records must be durable even if the

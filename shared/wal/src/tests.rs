@@ -104,6 +104,20 @@ impl Model {
         Ok(())
     }
 
+    /// Checks that every acknowledged record that is not purged reads back.
+    async fn check_reads(&self, wal: &Wal) {
+        for entry in &self.entries {
+            if let Some(seq) = entry.acked.filter(|seq| *seq >= self.purging) {
+                let read = wal.reader().read_from(seq).await.unwrap();
+                assert_eq!(read[0].seq, seq);
+                for record in read {
+                    let written = self.entries.iter().rfind(|entry| entry.acked == Some(record.seq));
+                    assert_eq!(record.payload, written.unwrap().payload);
+                }
+            }
+        }
+    }
+
     fn ack(&mut self, first: usize, last_seq: u64) {
         let count = self.entries.len() - first;
         for (i, entry) in self.entries[first..].iter_mut().enumerate() {
@@ -138,6 +152,7 @@ async fn round(disk: &MemDisk, model: &mut Model, steps: &[Step], halt: u32, see
     let worked = async {
         for step in steps {
             model.step(&wal, step).await.unwrap();
+            model.check_reads(&wal).await;
         }
     };
     tokio::select! {
@@ -171,6 +186,21 @@ proptest! {
         let (_wal, found) = run(open(&disk)).unwrap();
         model.check(&found);
     }
+}
+
+#[tokio::test]
+async fn reading_a_damaged_or_purged_record_is_an_error() {
+    let disk = MemDisk::default();
+    let (wal, _found) = open(&disk).await.unwrap();
+    for _segment in 0..3 {
+        wal.append(1, vec![7; 600].into()).unwrap().await.unwrap();
+    }
+    wal.purge_before(2, Vec::new()).unwrap().await.unwrap();
+    disk.flip(&segment::path(dir(), 2), 200, 0);
+    let reader = wal.reader();
+    assert!(matches!(reader.read_from(1).await, Err(WalError::Read { seq: 1, .. })));
+    assert!(matches!(reader.read_from(2).await, Err(WalError::Corrupt { offset: 64, .. })));
+    assert_eq!(reader.read_from(3).await.unwrap().len(), 1);
 }
 
 fn script() -> Vec<Step> {

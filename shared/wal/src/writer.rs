@@ -166,7 +166,9 @@ impl WalWriter {
     }
 
     fn encode(&mut self, kind: u8, payload: &[u8]) {
-        let synced = self.tail.active.as_ref().map_or(0, |active| active.end);
+        let (segment, synced) = self.tail.active.as_ref().map_or((0, 0), |active| (active.id, active.end));
+        let offset = synced + self.batch.bytes.len() as u64;
+        self.shared.index.lock().add(self.tail.next_seq, segment, offset, frame::size(payload.len()));
         let head = RecordHeader { kind, prev: self.tail.chain, seq: self.tail.next_seq, synced };
         self.tail.chain = frame::put(&mut self.batch.bytes, head, payload);
         self.tail.next_seq += 1;
@@ -223,6 +225,7 @@ impl WalWriter {
         self.flush().await;
         self.check_healthy()?;
         self.tail.purged_before = before;
+        self.shared.index.lock().purge(before);
         self.remove_below(first_segment).await.inspect_err(|error| self.record_error(error))?;
         Ok(seq)
     }

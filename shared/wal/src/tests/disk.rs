@@ -256,8 +256,10 @@ impl DiskFile for MemFile {
         }))
     }
 
-    fn read_at(&self, _offset: u64, _len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
-        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        let inner = self.disk.0.inner.lock();
+        let contents = inner.inodes[self.inode].live.iter().skip(usize::try_from(offset).unwrap());
+        Box::pin(std::future::ready(Ok(contents.take(len).copied().collect())))
     }
 
     fn sync_data(&self) -> BoxFuture<'_, io::Result<()>> {
