@@ -193,13 +193,13 @@ impl Consensus {
         state: ReplicatedState,
     ) -> Result<(Self, mpsc::Receiver<ApplyEvent>), ConsensusStartError> {
         let config = timing::raft_config().map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
+        let (applied, read_applied) = channel::channel(Revision(0));
+        let dir = options.dir.join(restore::LOG_DIR);
         let store =
-            LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id, options.feed.reserve())
-                .await?;
+            LogStore::open(&host, &dir, options.id, options.feed.reserve(), read_applied.clone()).await?;
         let pristine = store.is_pristine();
         let storage = store.watch();
         let (events, read_events) = mpsc::channel(MAX_EVENTS);
-        let (applied, read_applied) = channel::channel(Revision(0));
         let outputs = ApplyOutputs { events, applied, feed: options.feed.clone() };
         let machine = CentralStateMachine::open(host.clone(), &options.dir, state, outputs);
         let machine = machine

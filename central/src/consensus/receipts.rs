@@ -119,7 +119,7 @@ impl Consensus {
             || self.read(|state| state.ledger().next_receipt(&of.0, of.1)).is_none_or(|next| first <= next)
     }
 
-    /// Bounds the log, which is also in memory, when its entries are large. One period stays for slow followers.
+    /// Bounds the log when its entries are large. One period stays for slow followers.
     pub(super) async fn compact_by_size(self) {
         let mut counted = 0;
         let mut previous = Revision(0);

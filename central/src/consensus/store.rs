@@ -1,10 +1,11 @@
 //! Raft log storage on the write-ahead log. Votes, entries, truncations and purges share one ordered stream, so a crash
 //! always leaves a prefix of the history.
 //!
-//! Entries are also held in memory, since the log is short. On a full disk the log uses the reserve. After that, writes
-//! wait for free space ([`StorageState::Full`]) and nothing is acknowledged. A failed write or sync stops the node.
+//! The newest entries are cached in memory. On a full disk the log uses the reserve. After that, writes wait for free
+//! space ([`StorageState::Full`]) and nothing is acknowledged. A failed read, write or sync stops the node.
 
 mod memory;
+mod reader;
 mod records;
 mod writer;
 
@@ -14,12 +15,12 @@ use std::ops::RangeBounds;
 use std::path::Path;
 use std::sync::Arc;
 
-use base::NodeId;
+use base::{NodeId, Revision};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
 use runtime::{Host, Lock};
 use tokio::sync::{mpsc, oneshot, watch};
-use wal::{Wal, WalError, WalOptions};
+use wal::{Wal, WalError, WalOptions, WalReader};
 
 use super::types::{LogEntry, LogId, Types, Vote};
 use crate::disk_reserve::DiskReserve;
@@ -70,18 +71,21 @@ pub enum LogStoreError {
 /// Handle to the Raft log. Cheap to clone; clones share the log.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
+    host: Host,
     memory: Arc<Lock<InMemoryLog>>,
+    reader: WalReader,
     writes: mpsc::UnboundedSender<QueuedWrite>,
     state: watch::Receiver<StorageState>,
 }
 
 impl LogStore {
-    /// Opens the log of member `id` in `dir`.
+    /// Opens the log of member `id` in `dir`. Entries up to `applied` may leave the cache.
     pub(crate) async fn open(
         host: &Host,
         dir: &Path,
         id: NodeId,
         reserve: Option<Arc<DiskReserve>>,
+        applied: watch::Receiver<Revision>,
     ) -> Result<Self, LogStoreError> {
         let (wal, found) = Wal::open(host, dir, WAL_OPTIONS).await?;
         let mut memory = InMemoryLog::default();
@@ -93,9 +97,10 @@ impl LogStore {
         let memory = Arc::new(Lock::new(memory));
         let (writes, queue) = mpsc::unbounded_channel();
         let (report, state) = watch::channel(StorageState::Good);
-        let writer = LogWriter::new(host.clone(), wal, Arc::clone(&memory), report, reserve);
+        let reader = wal.reader();
+        let writer = LogWriter::new(host.clone(), wal, Arc::clone(&memory), report, reserve, applied);
         drop(host.spawn("raft-log", writer.run(queue)));
-        let store = Self { memory, writes, state };
+        let store = Self { host: host.clone(), memory, reader, writes, state };
         store.claim(id).await?;
         Ok(store)
     }
@@ -169,11 +174,14 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<LogEntry>, io::Error> {
-        Ok(self.memory.lock().read(range, usize::MAX))
+        self.read(range, usize::MAX).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        Ok(self.memory.lock().read(start..end, MAX_READ_BYTES))
+        let entries = self.read(start..end, MAX_READ_BYTES).await?;
+        // After a purge, openraft would send later entries as if they followed `start - 1`.
+        let is_contiguous = entries.first().is_some_and(|first| first.log_id.index == start);
+        Ok(if is_contiguous { entries } else { Vec::new() })
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

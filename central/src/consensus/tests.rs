@@ -1,10 +1,12 @@
 //! Runs openraft's storage suite against the log and the state machine, and tests reopening the log repeatedly.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use base::{NodeId, Revision, Role};
 use bytes::Bytes;
 use central_core::ReplicatedState;
+use futures_util::FutureExt as _;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{
     IOFlushed, RaftLogReader as _, RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _,
@@ -22,7 +24,7 @@ use wire::control::NodeAddr;
 use super::raft_runtime::HostRuntime;
 use super::snapshot;
 use super::state_machine::{ApplyOutputs, CentralStateMachine};
-use super::store::LogStore;
+use super::store::{LogStore, LogStoreError};
 use super::types::{LogEntry, LogId, MemberAddr, SnapshotMeta, StoredMembership, Types, Vote};
 use crate::receipt_feed::ReceiptFeed;
 
@@ -41,9 +43,8 @@ struct FreshStoreBuilder;
 
 impl StoreBuilder<Types, LogStore, CentralStateMachine, TempDir> for FreshStoreBuilder {
     async fn build(&self) -> Result<(TempDir, LogStore, CentralStateMachine), StorageError<Types>> {
-        let host = Host::real();
         let dir = tempfile::tempdir().unwrap();
-        let store = LogStore::open(&host, &dir.path().join("log"), NodeId(1), None).await.unwrap();
+        let store = open_log(&dir.path().join("log"), Revision(0)).await.unwrap();
         let machine = open_machine(dir.path()).await;
         Ok((dir, store, machine))
     }
@@ -137,7 +138,7 @@ impl ExpectedLog {
                 let ids: Vec<_> =
                     (self.next()..self.next() + count).map(|index| log_id(term, index)).collect();
                 let (done, appended) = Types::oneshot();
-                let entries = ids.iter().map(|id| LogEntry::new_blank(*id));
+                let entries = ids.iter().copied().map(large_entry);
                 store.append(entries, IOFlushed::signal(done)).await.unwrap();
                 appended.await.unwrap().unwrap();
                 self.entries.extend(ids);
@@ -170,8 +171,13 @@ impl ExpectedLog {
         assert_eq!(state.last_purged_log_id, self.purged);
         assert_eq!(state.last_log_id, self.entries.last().copied().or(self.purged));
         let found = store.try_get_log_entries(..).await.unwrap();
-        let found: Vec<_> = found.into_iter().map(|entry| entry.log_id).collect();
-        assert_eq!(found, self.entries);
+        let expected: Vec<_> = self.entries.iter().copied().map(large_entry).collect();
+        assert_eq!(found, expected);
+        let middle = &expected[expected.len() / 3..];
+        if let Some(first) = middle.first() {
+            let page = store.limited_get_log_entries(first.log_id.index, self.next()).await.unwrap();
+            assert_eq!(page, middle[..middle.len().min(1024 * 1024 / ENTRY_BYTES)]);
+        }
         assert_eq!(store.read_vote().await.unwrap(), self.vote);
     }
 }
@@ -181,10 +187,66 @@ fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(leader.to_committed(), index)
 }
 
-/// Opens the log once the previous instance has released it.
+const ENTRY_BYTES: usize = 40_000;
+
+/// An entry whose contents depend on its id.
+fn large_entry(id: LogId) -> LogEntry {
+    let contents = format!("{id}{}", " ".repeat(ENTRY_BYTES))[..ENTRY_BYTES].to_owned();
+    let encoded = wire::codec::encode(&Bytes::from(contents)).unwrap();
+    LogEntry::new_normal(id, wire::codec::decode(&encoded).unwrap())
+}
+
+/// A log of the entries 0 to 19, of which those up to `applied` are applied, and the path of its segment.
+async fn filled_log(dir: &Path, applied: u64) -> (LogStore, PathBuf) {
+    let store = open_log(dir, Revision(applied)).await.unwrap();
+    let store = ExpectedLog::default().step(1, &LogOperation::Append(20), store, dir).await;
+    (store, dir.join("0000000000000001.wal"))
+}
+
+#[tokio::test]
+async fn only_old_entries_that_are_applied_leave_memory() {
+    for (applied, first_cached) in [(4, 5), (19, 14)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut store, segment) = filled_log(dir.path(), applied).await;
+        std::fs::remove_file(segment).unwrap();
+        let cached = store.try_get_log_entries(first_cached..).await.unwrap();
+        assert_eq!(cached.len() as u64, 20 - first_cached);
+        let error = store.try_get_log_entries(first_cached - 1..).await.unwrap_err();
+        assert!(error.to_string().starts_with("the Raft log is not readable: cannot read"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_cannot_be_opened_is_retried_for_a_limited_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, segment) = filled_log(dir.path(), 19).await;
+    let mut purger = store.clone();
+    let aside = dir.path().join("aside");
+    let pause = || tokio::time::sleep(Duration::from_secs(30));
+    std::fs::rename(&segment, &aside).unwrap();
+    std::os::unix::fs::symlink(&segment, &segment).unwrap();
+    store.limited_get_log_entries(0, 20).await.unwrap_err();
+
+    let purge = pause().then(|()| purger.purge(log_id(1, 13)).map(Result::unwrap));
+    let (read, ()) = tokio::join!(store.limited_get_log_entries(0, 20), purge);
+    assert_eq!(read.unwrap(), [], "the entry 14 does not follow the start");
+
+    let (done, appended) = Types::oneshot();
+    store.append([large_entry(log_id(1, 20))], IOFlushed::signal(done)).await.unwrap();
+    appended.await.unwrap().unwrap();
+    let repair = pause().map(|()| std::fs::rename(&aside, &segment).unwrap());
+    let (read, ()) = tokio::join!(store.limited_get_log_entries(14, 15), repair);
+    assert_eq!(read.unwrap(), [large_entry(log_id(1, 14))]);
+}
+
+async fn open_log(dir: &Path, applied: Revision) -> Result<LogStore, LogStoreError> {
+    LogStore::open(&Host::real(), dir, NodeId(1), None, watch::channel(applied).1).await
+}
+
+/// Opens the log once the previous instance has released it. All its entries may leave the cache.
 async fn reopen(dir: &Path) -> LogStore {
     loop {
-        match LogStore::open(&Host::real(), dir, NodeId(1), None).await {
+        match open_log(dir, Revision(u64::MAX)).await {
             Ok(store) => return store,
             Err(locked) if locked.to_string().contains("another process") => tokio::task::yield_now().await,
             Err(other) => panic!("{other}"),

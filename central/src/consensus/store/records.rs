@@ -34,6 +34,14 @@ pub(super) enum LogChange {
 }
 
 impl LogChange {
+    /// The id of the entry, if the change is one.
+    pub(super) const fn entry_id(&self) -> Option<LogId> {
+        match self {
+            Self::Entry(entry) => Some(entry.log_id),
+            _other => None,
+        }
+    }
+
     pub(super) fn encode(&self) -> Result<(u8, Bytes), codec::CodecError> {
         fn record<T: Serialize>(kind: u8, value: &T) -> Result<(u8, Bytes), codec::CodecError> {
             Ok((kind, codec::encode(value)?.into()))

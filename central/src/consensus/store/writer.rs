@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Mono;
+use base::{Mono, Revision};
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
 use runtime::{Host, Lock};
@@ -43,21 +43,19 @@ pub(super) enum WriteCompletion {
 /// A queued change.
 pub(super) struct QueuedWrite {
     record: (u8, Bytes),
-    /// The index, if the change is an entry.
-    index: Option<u64>,
+    entry: Option<LogId>,
     purge: Option<LogId>,
     done: WriteCompletion,
 }
 
 impl QueuedWrite {
     pub(super) fn new(change: &LogChange, done: WriteCompletion) -> io::Result<Self> {
-        let (index, purge) = match change {
-            LogChange::Entry(entry) => (Some(entry.log_id.index), None),
-            LogChange::Purge(last) => (None, Some(*last)),
-            _other => (None, None),
+        let purge = match change {
+            LogChange::Purge(last) => Some(*last),
+            _other => None,
         };
         let record = change.encode().map_err(io::Error::other)?;
-        Ok(Self { record, index, purge, done })
+        Ok(Self { record, entry: change.entry_id(), purge, done })
     }
 
     fn size(&self) -> usize {
@@ -72,6 +70,7 @@ pub(super) struct LogWriter {
     memory: Arc<Lock<InMemoryLog>>,
     report: watch::Sender<StorageState>,
     reserve: Option<Arc<DiskReserve>>,
+    applied: watch::Receiver<Revision>,
 }
 
 impl LogWriter {
@@ -81,8 +80,9 @@ impl LogWriter {
         memory: Arc<Lock<InMemoryLog>>,
         report: watch::Sender<StorageState>,
         reserve: Option<Arc<DiskReserve>>,
+        applied: watch::Receiver<Revision>,
     ) -> Self {
-        Self { host, wal, memory, report, reserve }
+        Self { host, wal, memory, report, reserve, applied }
     }
 
     /// Runs until the log is closed or fails. The queue then closes, and every later change fails.
@@ -186,15 +186,17 @@ impl LogWriter {
         self.host.sleep(DISK_FULL_RETRY_DELAY).await;
     }
 
-    /// Records the sequence numbers of the written entries.
+    /// Records the sequence numbers of the written entries, and shrinks the cache.
     fn mark_durable(&self, writes: &[QueuedWrite], last: u64) {
+        let applied = *self.applied.borrow();
         let mut memory = self.memory.lock();
         let first = last + 1 - writes.len() as u64;
         for (write, place) in writes.iter().zip(first..) {
-            if let Some(index) = write.index {
-                memory.mark_durable(index, place);
+            if let Some(log_id) = write.entry {
+                memory.mark_durable(log_id, place);
             }
         }
+        memory.evict(applied);
     }
 
     /// Discards the write-ahead log records that a purge made obsolete; `last` is the last record's sequence number. On
