@@ -208,7 +208,7 @@ async fn only_old_entries_that_are_applied_leave_memory() {
     for (applied, first_cached) in [(4, 5), (19, 14)] {
         let dir = tempfile::tempdir().unwrap();
         let (mut store, segment) = filled_log(dir.path(), applied).await;
-        std::fs::remove_file(segment).unwrap();
+        Host::real().disk().remove(&segment).await.unwrap();
         let cached = store.try_get_log_entries(first_cached..).await.unwrap();
         assert_eq!(cached.len() as u64, 20 - first_cached);
         let error = store.try_get_log_entries(first_cached - 1..).await.unwrap_err();
@@ -222,8 +222,9 @@ async fn a_segment_that_cannot_be_opened_is_retried_for_a_limited_time() {
     let (mut store, segment) = filled_log(dir.path(), 19).await;
     let mut purger = store.clone();
     let aside = dir.path().join("aside");
-    let pause = || tokio::time::sleep(Duration::from_secs(30));
-    std::fs::rename(&segment, &aside).unwrap();
+    let host = Host::real();
+    let pause = || host.sleep(Duration::from_secs(30));
+    host.disk().rename(&segment, &aside).await.unwrap();
     std::os::unix::fs::symlink(&segment, &segment).unwrap();
     store.limited_get_log_entries(0, 20).await.unwrap_err();
 
@@ -234,7 +235,7 @@ async fn a_segment_that_cannot_be_opened_is_retried_for_a_limited_time() {
     let (done, appended) = Types::oneshot();
     store.append([large_entry(log_id(1, 20))], IOFlushed::signal(done)).await.unwrap();
     appended.await.unwrap().unwrap();
-    let repair = pause().map(|()| std::fs::rename(&aside, &segment).unwrap());
+    let repair = pause().then(|()| host.disk().rename(&aside, &segment).map(Result::unwrap));
     let (read, ()) = tokio::join!(store.limited_get_log_entries(14, 15), repair);
     assert_eq!(read.unwrap(), [large_entry(log_id(1, 14))]);
 }
