@@ -30,6 +30,8 @@ Sample = dict[str, float]
 RATE = 2_000
 SETTLE_S = 0.3
 """Time after a load in which a gateway's deferred work, such as writing records, still counts."""
+DECAY_S = 12
+"""jemalloc returns free pages within this time. Until then, streams would reuse them and seem smaller."""
 SOAK_WINDOWS = 20
 
 
@@ -176,6 +178,8 @@ class Trial:
         upstream.control(chunks=2)
         with self._load(0, workload) as load:
             load.streams(1, 2, contextlib.nullcontext())
+        if isinstance(self.gateway, Portolan):
+            time.sleep(DECAY_S)
         resident = _settled_memory_kib(pids)
         upstream.control(chunks=chunks)
         with self._load(0, workload) as load:
