@@ -4,5 +4,7 @@
 mod allocator;
 
 fn main() -> std::process::ExitCode {
+    #[cfg(target_os = "linux")]
+    allocator::configure_sqlite();
     portolan::main()
 }
