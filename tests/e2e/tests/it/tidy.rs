@@ -20,6 +20,7 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "central/usage/src/tests.rs",
     "deploy/cli/build.rs",
     "deploy/cli/tests/it/commands.rs",
+    "deploy/cli/tests/it/preload.rs",
     "deploy/cli/tests/it/serve.rs",
     "deploy/cli/tests/it/up.rs",
     "deploy/commands/src/commands/backup.rs",
