@@ -180,6 +180,7 @@ impl RaftLogReader<Types> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
         let entries = self.read(start..end, MAX_READ_BYTES).await?;
         // After a purge, openraft would send later entries as if they followed `start - 1`.
+        // Its contract forbids an empty result, but its replication then sends a heartbeat. Check that on an upgrade.
         let is_contiguous = entries.first().is_some_and(|first| first.log_id.index == start);
         Ok(if is_contiguous { entries } else { Vec::new() })
     }
