@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use base::Amount;
-use central::api::{ApplyRequest, LedgerRow};
+use central::api::{ApplyRequest, LeasesResponse, LedgerRow};
 use central_core::yaml::{ResolvedSecrets, SourceFile};
+use http::Method;
 use simulations::caller::SimClient;
 use simulations::deployment::{Deployment, MODELS, MeshLayout};
 use simulations::engine::{EngineOptions, Link, PowerLoss, World, run};
@@ -84,10 +85,13 @@ async fn idle(world: World) {
         world.sleep(20 * MS).await;
     }
     world.sleep(IDLE + GRANT).await;
-    let standing = mesh.row().await.outstanding;
+    let standing = mesh.unspent_at("edge-eu").await;
     assert!((16 * CENT..=(LIMIT - 40 * CENT) / 20).contains(&standing.0), "{standing:?}");
     world.sleep(60 * SECOND).await;
-    assert_eq!(mesh.row().await.outstanding, standing);
+    assert_eq!(mesh.unspent_at("edge-eu").await, standing);
+    let idle_credit = Amount(LIMIT / 100);
+    assert_eq!(mesh.unspent_at("edge-us").await, idle_credit);
+    assert_eq!(mesh.row().await.outstanding, standing.saturating_add(idle_credit));
 
     let without = "budgets: [{name: all, tenant: only, unit: usd, window: total, limit: 50, standing_ms: 0}]";
     assert!(mesh.deployment.apply("central-eu", without).await.unwrap().changed);
@@ -229,6 +233,14 @@ impl CreditFixture {
         let ledger = self.deployment.operator().ledger("central-eu").await.unwrap();
         assert!(ledger.balanced, "{ledger:?}");
         ledger.rows.into_iter().find(|row| row.budget.as_str() == budget)
+    }
+
+    /// The credit that `edge` has, by central's ledger.
+    async fn unspent_at(&self, edge: &str) -> Amount {
+        let operator = self.deployment.operator();
+        let leases: LeasesResponse =
+            operator.ask("central-eu", Method::GET, "/v1/leases", &()).await.unwrap();
+        Amount(leases.rows.iter().filter(|row| row.edge.as_str() == edge).map(|row| row.unspent.0).sum())
     }
 
     /// The open window.
