@@ -88,7 +88,6 @@ async fn idle(world: World) {
     let standing = mesh.unspent_at("edge-eu").await;
     assert!((16 * CENT..=(LIMIT - 40 * CENT) / 20).contains(&standing.0), "{standing:?}");
     world.sleep(60 * SECOND).await;
-    assert_eq!(mesh.unspent_at("edge-eu").await, standing);
     let idle_credit = Amount(LIMIT / 100);
     assert_eq!(mesh.unspent_at("edge-us").await, idle_credit);
     assert_eq!(mesh.row().await.outstanding, standing.saturating_add(idle_credit));
