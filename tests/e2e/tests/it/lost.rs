@@ -48,15 +48,7 @@ async fn a_lost_edge_is_written_off_and_settles_when_it_comes_back() {
     assert_eq!(parts.iter().sum::<u64>(), LIMIT, "{account}");
 
     // What is left is spent where an edge lives; what was written off is not.
-    let status = until("the rest is spent", async || match pay(&mesh, &story, "us").await {
-        200 => {
-            paid += 1;
-            None
-        }
-        other => Some(other),
-    })
-    .await;
-    assert_eq!(status, 402);
+    paid += spend_the_rest(&mesh, &story).await;
     assert!(paid * CENT + written_off >= LIMIT - 2 * CENT && paid * CENT <= LIMIT, "{paid} were paid");
 
     mesh.restart("edge-eu");
@@ -73,6 +65,18 @@ async fn a_lost_edge_is_written_off_and_settles_when_it_comes_back() {
     .await;
     assert!(paid * CENT <= LIMIT, "{paid} were paid");
     corrected(&mesh, paid).await;
+}
+
+/// Pays in `us` until the budget refuses, and returns the number of calls. The budget ends it, not a timeout.
+async fn spend_the_rest(mesh: &Mesh, story: &TenantConfig) -> u64 {
+    for calls in 0..=LIMIT / CENT {
+        let status = pay(mesh, story, "us").await;
+        if status != 200 {
+            assert_eq!(status, 402);
+            return calls;
+        }
+    }
+    panic!("the budget refused no call");
 }
 
 async fn corrected(mesh: &Mesh, paid: u64) {
