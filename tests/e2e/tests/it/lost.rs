@@ -69,14 +69,16 @@ async fn a_lost_edge_is_written_off_and_settles_when_it_comes_back() {
 
 /// Pays in `us` until the budget refuses, and returns the number of calls. The budget ends it, not a timeout.
 async fn spend_the_rest(mesh: &Mesh, story: &TenantConfig) -> u64 {
-    for calls in 0..=LIMIT / CENT {
+    let mut calls = 0;
+    loop {
         let status = pay(mesh, story, "us").await;
         if status != 200 {
             assert_eq!(status, 402);
             return calls;
         }
+        calls += 1;
+        assert!(calls * CENT <= LIMIT, "the budget refused no call");
     }
-    panic!("the budget refused no call");
 }
 
 async fn corrected(mesh: &Mesh, paid: u64) {
