@@ -227,8 +227,10 @@ async def identity(mesh: Cluster) -> None:
         async with connect(f"{edge(mesh, region)}/mcp/exchange", mode, tokens[user]) as client:
             assert [tool.name for tool in (await client.list_tools()).tools] == [f"for-{user}", "whoami"]
     before = len(exchanges)
-    await ask("eu", "exchange", tokens["ann"])
-    assert len(exchanges) == before
+    for _ in range(10):
+        await ask("eu", "exchange", tokens["ann"])
+    # Each central node caches its own tokens, and the edge may move to one of the other two.
+    assert len(exchanges) <= before + 2, exchanges[before:]
     assert "for-bob" in mesh.operate("mcp", "tools", "exchange")
     assert not any(token in mesh.logs() for token in tokens.values())
     print(f"PASS servers get each user's identity and token, from {before} exchanges; refusals name their cause")
