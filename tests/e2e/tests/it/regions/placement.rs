@@ -18,8 +18,13 @@ async fn profile(mesh: &Mesh, more: &str) {
     apply(mesh, &format!("models: [{{name: m, serving: {{{SPEED}, placement: {{weights_gb: 50, cache_gb: 10, load_s: 1, {more}}}}}}}]")).await;
 }
 
+/// Waits until placement can use this many regions. A region may be down for a while after its edge's restart.
 async fn drivers(mesh: &Mesh, count: usize) {
-    shown(mesh, "placement status", |now| now["fleets"].as_object().unwrap().len() == count).await;
+    let status =
+        shown(mesh, "placement status", |now| now["fleets"].as_object().unwrap().len() == count).await;
+    for region in status["fleets"].as_object().unwrap().keys() {
+        shown(mesh, "regions", |all| all["sites"][region]["state"] == "up").await;
+    }
 }
 
 /// Calls at every edge, none of which may fail, until the replicas are these: `region version stage`.
