@@ -9,6 +9,7 @@ use mesh::{
 use runtime::{Host, StopToken};
 use tokio::sync::watch;
 use wire::control::StreamPurpose;
+use wire::regions::LoadDatagram;
 
 use crate::acme::AcmeDelivery;
 use crate::consensus::Consensus;
@@ -63,6 +64,11 @@ impl Drop for RelayedCallGuard {
     }
 }
 
+/// Reads an edge's probes. Unread, each would keep the receive buffer that it arrived in, of up to 64 KiB.
+async fn discard_probes(connection: MeshConnection) {
+    while connection.datagram::<LoadDatagram>().await.is_some() {}
+}
+
 /// Accepts mesh connections.
 #[derive(Clone, Debug)]
 pub(super) struct MeshAcceptor {
@@ -98,6 +104,8 @@ impl MeshAcceptor {
             }
             ConnectionPurpose::Consensus => connection.close("only central nodes take part in consensus"),
             ConnectionPurpose::Calls => {
+                let _probes =
+                    self.host.spawn("mesh-probes", discard_probes(connection.clone())).abort_on_drop();
                 while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
                     let acceptor = Arc::clone(&self);
                     let connection = connection.clone();
