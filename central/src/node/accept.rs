@@ -64,8 +64,9 @@ impl Drop for RelayedCallGuard {
     }
 }
 
-/// Reads an edge's probes. Unread, each would keep the receive buffer that it arrived in, of up to 64 KiB.
-async fn discard_probes(connection: MeshConnection) {
+/// Reads the empty load reports with which an edge checks this node. Unread, each would keep the receive buffer that it
+/// arrived in, of up to 64 KiB.
+async fn discard_load_reports(connection: MeshConnection) {
     while connection.datagram::<LoadDatagram>().await.is_some() {}
 }
 
@@ -104,8 +105,8 @@ impl MeshAcceptor {
             }
             ConnectionPurpose::Consensus => connection.close("only central nodes take part in consensus"),
             ConnectionPurpose::Calls => {
-                let _probes =
-                    self.host.spawn("mesh-probes", discard_probes(connection.clone())).abort_on_drop();
+                let _discarding =
+                    self.host.spawn("load-reports", discard_load_reports(connection.clone())).abort_on_drop();
                 while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
                     let acceptor = Arc::clone(&self);
                     let connection = connection.clone();

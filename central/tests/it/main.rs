@@ -8,6 +8,7 @@ mod acme;
 mod audit;
 mod configuration;
 mod console;
+mod datagrams;
 mod events;
 mod inspect;
 mod integrations;
