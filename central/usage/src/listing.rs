@@ -1,11 +1,13 @@
 //! Lists individual receipts: those of a request, or those that match a filter, newest first.
 
+use std::collections::BTreeSet;
+
 use base::{Name, RequestId, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::ledger::Receipt;
 
 use crate::exchange::{StoredReceipt, select};
-use crate::query::{UsageFilter, matching_dims};
+use crate::query::{UsageFilter, visit_matching_dims};
 use crate::store::user_number;
 use crate::sums::to_sql_int;
 use crate::{UsageReader, UsageStoreError};
@@ -67,7 +69,8 @@ impl UsageReader {
     /// # Errors
     /// If the database fails.
     pub fn list(&self, listing: &ReceiptQuery) -> Result<ReceiptPage, UsageStoreError> {
-        let dims = matching_dims(&self.0, &listing.filter)?;
+        let mut dims = BTreeSet::new();
+        visit_matching_dims(&self.0, &listing.filter, |id, _dims| dims.extend([id]))?;
         let bound = |at: Option<WallMs>, none: i64| at.map_or(none, |at| to_sql_int(at.as_millis()));
         let since = bound(listing.filter.since, 0);
         let until = bound(listing.filter.until, i64::MAX);
@@ -95,7 +98,7 @@ impl UsageReader {
             let place: i64 = row.get(1)?;
             seen += 1;
             last = Some(ListingCursor { at: WallMs::from_millis(at.unsigned_abs()), place });
-            if dims.contains_key(&row.get(2)?) {
+            if dims.contains(&row.get(2)?) {
                 let mut one = read.query([place])?;
                 if let Some(row) = one.next()? {
                     let found = StoredReceipt::read(row)?;

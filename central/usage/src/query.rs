@@ -1,15 +1,17 @@
 //! Queries totals, grouped by any dimensions.
 
+pub(crate) mod grouped_dims;
 mod scan;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{RegionName, TenantId, UserHash, WallMs};
-use rusqlite::Connection;
+use rusqlite::{Connection, params_from_iter};
 use serde::{Deserialize, Serialize};
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::Window;
 
+use self::grouped_dims::GroupedDims;
 use self::scan::TotalsScan;
 use crate::dimensions::{self, Dimensions};
 use crate::store::user_number;
@@ -113,7 +115,7 @@ impl UsageReader {
     /// [`UsageStoreError::QueryTooLarge`], or a database failure.
     pub fn totals(&self, query: &UsageQuery) -> Result<TotalsPage, UsageStoreError> {
         let transaction = self.0.unchecked_transaction()?;
-        let dims = matching_dims(&transaction, &query.filter)?;
+        let dims = GroupedDims::read(&transaction, query)?;
         let first = query.filter.since.map_or(i64::MIN, |since| to_sql_int(since.as_millis() / HOUR_MS));
         let end =
             query.filter.until.map_or(i64::MAX, |until| to_sql_int(until.as_millis().div_ceil(HOUR_MS)));
@@ -135,9 +137,11 @@ impl UsageReader {
         dimension: Dimension,
         filter: &UsageFilter,
     ) -> Result<BTreeSet<String>, UsageStoreError> {
-        let all = matching_dims(&self.0, filter)?;
-        let values = all.values().flat_map(|dims| dims.values(dimension));
-        Ok(values.filter(|value| !value.is_empty()).map(str::to_owned).collect())
+        let mut values = BTreeSet::new();
+        visit_matching_dims(&self.0, filter, |_id, dims| {
+            values.extend(dims.values(dimension).filter(|value| !value.is_empty()).map(str::to_owned));
+        })?;
+        Ok(values)
     }
 }
 
@@ -184,22 +188,27 @@ fn value(by: Dimension, dims: &Dimensions, minute: i64, user: Option<i64>, tag: 
     }
 }
 
-/// The dimension combinations that match the filter, by id.
-pub(crate) fn matching_dims(
+/// Visits the dimension combinations that match the filter, with their ids, in any order. They are not collected,
+/// because the store has those of every key that was ever used.
+pub(crate) fn visit_matching_dims(
     connection: &Connection,
     filter: &UsageFilter,
-) -> Result<BTreeMap<i64, Dimensions>, UsageStoreError> {
-    let mut select = connection.prepare(&format!("SELECT id, {} FROM dims", dimensions::COLUMNS))?;
-    let mut rows = select.query(())?;
-    let mut matching_dims = BTreeMap::new();
+    mut visit: impl FnMut(i64, Dimensions),
+) -> Result<(), UsageStoreError> {
+    let mut sql = format!("SELECT id, {} FROM dims", dimensions::COLUMNS);
+    // The table's unique index begins with the tenant.
+    let tenant = filter.tenants.as_ref().filter(|all| all.len() == 1).and_then(BTreeSet::first);
+    sql.extend(tenant.map(|_tenant| " WHERE tenant = ?"));
+    let mut select = connection.prepare(&sql)?;
+    let mut rows = select.query(params_from_iter(tenant.map(ToString::to_string)))?;
     while let Some(row) = rows.next()? {
         let mut dims = Dimensions::read(row, 1)?;
         if let Some(present) = filter.renamed_regions.get(&dims.region) {
             dims.region.clone_from(present);
         }
         if filter.matches(&dims) {
-            matching_dims.insert(row.get(0)?, dims);
+            visit(row.get(0)?, dims);
         }
     }
-    Ok(matching_dims)
+    Ok(())
 }

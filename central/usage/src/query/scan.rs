@@ -1,13 +1,14 @@
 //! Sums hourly totals or receipts into the groups of a query.
 //!
-//! Hourly totals are read from packs where possible, and first summed by the id of their dimensions. The text of a group
-//! is therefore built once per combination and period, and not once per hour.
+//! Hourly totals are read from packs where possible, and first summed by the index of their group. The text of a group
+//! is therefore built once per period, and not once per row.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use rusqlite::Connection;
 
+use super::grouped_dims::GroupedDims;
 use super::{HOURS_PER_DAY, MAX_GROUPS, MAX_SUMS, MINUTES_PER_HOUR, value};
 use crate::packs::{self, Part, Source, UsageRow};
 use crate::sums::{self, to_sql_int};
@@ -20,8 +21,8 @@ const PACKED_PER_ROW: usize = 10;
 pub(super) struct TotalsScan<'a> {
     connection: &'a Connection,
     by: &'a [Dimension],
-    /// The matching combinations, sorted by id, and their sums in the current period.
-    ids: Vec<i64>,
+    dims: &'a GroupedDims,
+    /// The distinct combinations, and their sums in the current period.
     sums: Vec<(&'a Dimensions, Option<ReceiptTotal>)>,
     /// The indexes of the combinations that have a sum.
     used: Vec<usize>,
@@ -33,17 +34,13 @@ pub(super) struct TotalsScan<'a> {
 }
 
 impl<'a> TotalsScan<'a> {
-    pub(super) fn new(
-        connection: &'a Connection,
-        by: &'a [Dimension],
-        dims: &'a BTreeMap<i64, Dimensions>,
-    ) -> Self {
+    pub(super) fn new(connection: &'a Connection, by: &'a [Dimension], dims: &'a GroupedDims) -> Self {
         let hours = |period: &Dimension| if *period == Dimension::Hour { 1 } else { HOURS_PER_DAY };
         Self {
             connection,
             by,
-            ids: dims.keys().copied().collect(),
-            sums: dims.values().map(|dims| (dims, None)).collect(),
+            dims,
+            sums: dims.distinct.iter().map(|dims| (dims, None)).collect(),
             used: Vec::new(),
             period_hours: by.iter().filter(|by| by.is_time()).map(hours).min().unwrap_or(i64::MAX),
             hour: 0,
@@ -70,8 +67,7 @@ impl<'a> TotalsScan<'a> {
         while let Some(row) = rows.next()? {
             self.count(1, "receipts")?;
             let id: i64 = row.get(1)?;
-            if let Some(&(dims, _)) = self.ids.binary_search(&id).ok().and_then(|index| self.sums.get(index))
-            {
+            if let Some(&(dims, _)) = self.dims.index_of(id).and_then(|index| self.sums.get(index)) {
                 self.add_to_groups(dims, row.get(0)?, row.get(2)?, &ReceiptTotal::read(row, 3)?)?;
             }
         }
@@ -114,7 +110,7 @@ impl<'a> TotalsScan<'a> {
         }
         self.hour = hour;
         for row in rows {
-            let Ok(index) = self.ids.binary_search(&row.dims()) else { continue };
+            let Some(index) = self.dims.index_of(row.dims()) else { continue };
             let Some((_dims, sum)) = self.sums.get_mut(index) else { continue };
             if sum.is_none() {
                 self.used.push(index);

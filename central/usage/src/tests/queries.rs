@@ -1,6 +1,7 @@
 //! Tests queries for totals and receipts.
 
 use super::*;
+use crate::query::grouped_dims::GroupedDims;
 
 fn filled() -> UsageStore {
     let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
@@ -32,6 +33,17 @@ fn groups_add_up_and_pages_follow_each_other() {
     }
     let one = UsageQuery { limit: 1, ..UsageQuery::default() };
     assert_eq!(store.view().totals(&one).unwrap().groups, [GroupTotal { values: Vec::new(), total: whole }]);
+}
+
+#[test]
+fn a_query_keeps_one_combination_of_dimensions_per_group() {
+    let store = filled();
+    let kept = |by: &[Dimension]| {
+        let question = UsageQuery { by: by.to_vec(), ..UsageQuery::default() };
+        GroupedDims::read(&store.view().0, &question).unwrap().distinct.len()
+    };
+    assert_eq!([kept(&[]), kept(&[Dimension::Hour]), kept(&[Dimension::Tenant])], [1, 1, 2]);
+    assert!(kept(Dimension::ALL) > 2);
 }
 
 #[test]
