@@ -55,13 +55,14 @@ pub(crate) struct EdgeSession {
 }
 
 impl TestMesh {
+    /// A new mesh, once it uses the newest format level.
     pub(crate) async fn start() -> Self {
-        Self::start_on(Host::real()).await
+        Self::configured(&|_config| ()).await
     }
 
     /// A mesh that a release of format level 1 created, and whose node was then upgraded.
     pub(crate) async fn upgraded_from_level_1() -> Self {
-        let old = Self::start_on(Host::real().supporting(1)).await;
+        let old = Self::start_with(Host::real().supporting(1), &|_config| ()).await;
         // Sessions are served once the state lists the members, which completes the bootstrap.
         while !matches!(old.open("new", 9, None, 1).await.next().await, ToEdge::Welcome(_)) {
             old.host.sleep(Duration::from_millis(20)).await;
@@ -80,10 +81,6 @@ impl TestMesh {
         };
         host.timeout(TEST_TIMEOUT, raised).await.unwrap();
         world
-    }
-
-    async fn start_on(host: Host) -> Self {
-        Self::start_with(host, &|_config| ()).await
     }
 
     async fn start_with(host: Host, edit: &(dyn Fn(&mut CentralConfig) + Sync)) -> Self {
