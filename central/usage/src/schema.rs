@@ -261,11 +261,11 @@ pub(crate) fn for_writing(connection: &Connection) -> Result<(), UsageStoreError
     Ok(())
 }
 
-/// Configures a read-only connection.
+/// Configures a read-only connection. It serves one query, so its cache only needs the upper pages of the B-trees.
 pub(crate) fn for_reading(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.busy_timeout(std::time::Duration::from_millis(BUSY_MS))?;
     connection
-        .execute_batch("PRAGMA query_only = ON; PRAGMA cache_size = -8192; PRAGMA temp_store = MEMORY;")?;
+        .execute_batch("PRAGMA query_only = ON; PRAGMA cache_size = -256; PRAGMA temp_store = MEMORY;")?;
     Ok(())
 }
 
