@@ -159,7 +159,8 @@ impl UsageStore {
 /// The sums of all receipts whose `place` is below `until`.
 pub(crate) fn sums_of(connection: &Connection, until: i64) -> Result<HourlySums, UsageStoreError> {
     let mut select = connection.prepare(&format!(
-        "SELECT at, dims, taken, {} FROM receipts JOIN dims ON dims.id = receipts.dims WHERE place < ?",
+        "SELECT at, dims, taken, {}, {} FROM receipts JOIN dims ON dims.id = receipts.dims WHERE place < ?",
+        sums::IS_CALL,
         sums::OF_RECEIPT
     ))?;
     let mut sums = HourlySums::default();

@@ -38,11 +38,7 @@ impl Source {
     pub(crate) fn columns(self) -> String {
         match self {
             Self::Totals => format!("hour, dims, NULL, {}", sums::COLUMNS),
-            Self::Receipts => {
-                format!(
-                    "at / {HOUR_MS}, dims, user, 1, attempts, estimated | unpriced, input, cached_input, output, cost, saved, prompt_cache_saved"
-                )
-            }
+            Self::Receipts => format!("at / {HOUR_MS}, dims, user, 1, {}", sums::OF_RECEIPT),
         }
     }
 

@@ -197,10 +197,12 @@ pub(crate) fn visit_matching_dims(
 ) -> Result<(), UsageStoreError> {
     let mut sql = format!("SELECT id, {} FROM dims", dimensions::COLUMNS);
     // The table's unique index begins with the tenant.
-    let tenant = filter.tenants.as_ref().filter(|all| all.len() == 1).and_then(BTreeSet::first);
-    sql.extend(tenant.map(|_tenant| " WHERE tenant = ?"));
+    sql.extend(
+        filter.tenants.iter().map(|all| format!(" WHERE tenant IN ({})", vec!["?"; all.len()].join(","))),
+    );
     let mut select = connection.prepare(&sql)?;
-    let mut rows = select.query(params_from_iter(tenant.map(ToString::to_string)))?;
+    let mut rows =
+        select.query(params_from_iter(filter.tenants.iter().flatten().map(ToString::to_string)))?;
     while let Some(row) = rows.next()? {
         let mut dims = Dimensions::read(row, 1)?;
         if let Some(present) = filter.renamed_regions.get(&dims.region) {

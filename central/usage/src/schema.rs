@@ -261,7 +261,8 @@ pub(crate) fn for_writing(connection: &Connection) -> Result<(), UsageStoreError
     Ok(())
 }
 
-/// Configures a read-only connection. It serves one query, so its cache only needs the upper pages of the B-trees.
+/// Configures a read-only connection. Its cache lasts for one query, and adds to the node's memory meanwhile, so it is
+/// small. A spend report that follows an index reads pages again from the system's cache, and takes up to twice as long.
 pub(crate) fn for_reading(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.busy_timeout(std::time::Duration::from_millis(BUSY_MS))?;
     connection

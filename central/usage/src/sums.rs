@@ -40,11 +40,17 @@ pub struct ReceiptTotal {
 pub(crate) const COLUMNS: &str =
     "calls, attempts, estimated, input, cached_input, output, cost, saved, prompt_cache_saved";
 
-/// The same columns for a single receipt joined with its dimensions.
-pub(crate) const OF_RECEIPT: &str = "kind IN ('call', 'shadow'), attempts, estimated | unpriced, input, cached_input, output, cost, saved, prompt_cache_saved";
+/// The same columns after `calls`, for a single receipt.
+pub(crate) const OF_RECEIPT: &str =
+    "attempts, estimated | unpriced, input, cached_input, output, cost, saved, prompt_cache_saved";
 
 /// Whether the receipts of a combination of dimensions count in `calls`.
 pub(crate) const IS_CALL: &str = "kind IN ('call', 'shadow')";
+
+/// Whether a receipt of this kind counts in `calls`.
+pub(crate) const fn is_call(kind: ReceiptKind) -> bool {
+    matches!(kind, ReceiptKind::Call | ReceiptKind::Shadow)
+}
 
 const MAX_SUM: u64 = i64::MAX.unsigned_abs();
 
@@ -59,7 +65,7 @@ impl ReceiptTotal {
     #[must_use]
     pub fn of(receipt: &Receipt) -> Self {
         Self {
-            calls: u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)),
+            calls: is_call(receipt.kind).into(),
             attempts: receipt.attempts.into(),
             estimated: receipt.has_estimated_cost().into(),
             input: receipt.usage.input.0.min(MAX_SUM),

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use rusqlite::Connection;
 
 use super::{UsageQuery, visit_matching_dims};
-use crate::{Dimensions, UsageStoreError};
+use crate::{Dimension, Dimensions, UsageStoreError, sums};
 
-/// Combinations that differ only in dimensions that the query does not group by share one entry.
+/// Combinations share one entry if they belong to the same groups, and all or none of them count in `calls`.
 #[derive(Debug, Default)]
 pub(crate) struct GroupedDims {
     /// Each id with its index into `distinct`, sorted by id.
@@ -20,8 +20,10 @@ impl GroupedDims {
         let mut grouped = Self::default();
         let mut indexes = BTreeMap::new();
         visit_matching_dims(connection, &query.filter, |id, dims| {
-            let values: Vec<String> = query.by.iter().map(|by| dims.stored(*by).to_owned()).collect();
-            let index = *indexes.entry(values).or_insert_with(|| {
+            // Sets of tags are summed whole, and split afterwards.
+            let text = |by: Dimension| if by == Dimension::Tag { dims.stored(by) } else { dims.text(by) };
+            let values: Vec<String> = query.by.iter().map(|by| text(*by).to_owned()).collect();
+            let index = *indexes.entry((values, sums::is_call(dims.kind))).or_insert_with(|| {
                 grouped.distinct.push(dims);
                 grouped.distinct.len() - 1
             });

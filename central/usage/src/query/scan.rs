@@ -57,8 +57,7 @@ impl<'a> TotalsScan<'a> {
     ) -> Result<(), UsageStoreError> {
         let of_user = user.map_or("?3 IS NULL", |_user| "user = ?3");
         let mut select = self.connection.prepare(&format!(
-            "SELECT at / {MINUTE_MS}, dims, user, {} FROM receipts JOIN dims ON dims.id = receipts.dims
-             WHERE {of_user} AND at >= ?1 AND at < ?2",
+            "SELECT at / {MINUTE_MS}, dims, user, 1, {} FROM receipts WHERE {of_user} AND at >= ?1 AND at < ?2",
             sums::OF_RECEIPT
         ))?;
         let since = period.0.map_or(i64::MIN, |since| to_sql_int(since.as_millis()));
@@ -68,7 +67,9 @@ impl<'a> TotalsScan<'a> {
             self.count(1, "receipts")?;
             let id: i64 = row.get(1)?;
             if let Some(&(dims, _)) = self.dims.index_of(id).and_then(|index| self.sums.get(index)) {
-                self.add_to_groups(dims, row.get(0)?, row.get(2)?, &ReceiptTotal::read(row, 3)?)?;
+                let total =
+                    ReceiptTotal { calls: sums::is_call(dims.kind).into(), ..ReceiptTotal::read(row, 3)? };
+                self.add_to_groups(dims, row.get(0)?, row.get(2)?, &total)?;
             }
         }
         Ok(())

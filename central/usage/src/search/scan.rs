@@ -9,13 +9,13 @@ use std::rc::Rc;
 
 use base::{RequestId, UserHash, WallMs};
 use rusqlite::{OptionalExtension as _, Row};
-use wire::ledger::{Outcome, ReceiptKind};
+use wire::ledger::Outcome;
 
 use super::{ReceiptMatches, ReceiptSearch, SearchCondition, SearchTerm};
 use crate::dimensions::{self, Dimensions};
 use crate::exchange::{StoredReceipt, select};
 use crate::query::kept_from;
-use crate::sums::to_sql_int;
+use crate::sums::{self, to_sql_int};
 use crate::{Dimension, HOUR_MS, UsageReader, UsageStoreError};
 
 /// The most rows that are read for the page, and again for the counts.
@@ -311,7 +311,7 @@ impl<'a> Scan<'a> {
 impl<'a> Candidate<'a> {
     fn of(dims: &Dimensions, search: &'a ReceiptSearch) -> Option<Self> {
         let is_visible = search.tenants.as_ref().is_none_or(|tenants| tenants.contains(&dims.tenant));
-        if !is_visible || !matches!(dims.kind, ReceiptKind::Call | ReceiptKind::Shadow) {
+        if !is_visible || !sums::is_call(dims.kind) {
             return None;
         }
         let mut open_terms = Vec::new();

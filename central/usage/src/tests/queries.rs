@@ -1,5 +1,7 @@
 //! Tests queries for totals and receipts.
 
+use wire::attributes::TextSet;
+
 use super::*;
 use crate::query::grouped_dims::GroupedDims;
 
@@ -44,6 +46,26 @@ fn a_query_keeps_one_combination_of_dimensions_per_group() {
     };
     assert_eq!([kept(&[]), kept(&[Dimension::Hour]), kept(&[Dimension::Tenant])], [1, 1, 2]);
     assert!(kept(Dimension::ALL) > 2);
+}
+
+#[test]
+fn other_labels_add_no_combination_and_only_calls_count_as_calls() {
+    let kinds = [ReceiptKind::Overhead, ReceiptKind::Call, ReceiptKind::Shadow, ReceiptKind::Crash];
+    let receipts = kinds.map(|kind| {
+        let mut one = Receipt { kind, cost: NanoUsd(1), ..receipt(1) };
+        one.routing.attributes.labels = TextSet::from_lines(&format!("owner={kind:?}\nteam=ads"));
+        (word::<Name>("edge"), one)
+    });
+    let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
+    store.append(span(0, 1), &[EntryReceipts { receipts: Arc::new(receipts.to_vec()), ..batch(1) }]).unwrap();
+    for is_exact in [false, true] {
+        let filter = UsageFilter { is_exact, ..UsageFilter::default() };
+        let question = UsageQuery { by: vec![word("label:team")], filter, ..everything() };
+        assert_eq!(GroupedDims::read(&store.view().0, &question).unwrap().distinct.len(), 2);
+        let groups = store.view().totals(&question).unwrap().groups;
+        let totals: Vec<_> = groups.iter().map(|group| (group.total.calls, group.total.cost)).collect();
+        assert_eq!(totals, [(2, 4)], "exact: {is_exact}");
+    }
 }
 
 #[test]
