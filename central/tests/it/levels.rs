@@ -10,7 +10,7 @@ use crate::world::TestMesh;
 
 #[tokio::test]
 async fn a_new_mesh_starts_at_the_newest_level_and_refuses_an_older_edge() {
-    let world = TestMesh::start().await;
+    let world = TestMesh::starting().await;
     let ToEdge::Welcome(welcome) = world.edge("new", 1, None).await.next().await else { panic!() };
     assert_eq!(welcome.level, wire::LEVEL);
 

@@ -60,6 +60,11 @@ impl TestMesh {
         Self::configured(&|_config| ()).await
     }
 
+    /// A new mesh that may not be bootstrapped yet.
+    pub(crate) async fn starting() -> Self {
+        Self::start_with(Host::real(), &|_config| ()).await
+    }
+
     /// A mesh that a release of format level 1 created, and whose node was then upgraded.
     pub(crate) async fn upgraded_from_level_1() -> Self {
         let old = Self::start_with(Host::real().supporting(1), &|_config| ()).await;
