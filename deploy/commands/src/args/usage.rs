@@ -54,7 +54,7 @@ pub(crate) struct UsageFilterArgs {
     /// Only requests that ended since this time: a day in UTC (2026-01-31), a timestamp (2026-01-31T12:00:00Z) or an age (90s, 30m, 24h, 7d)
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
-    /// Only requests that ended before this time
+    /// Only requests that ended before this time; totals may round it up to a whole hour
     #[arg(long, value_name = "TIME")]
     pub(crate) until: Option<String>,
     /// Only requests from this tenant

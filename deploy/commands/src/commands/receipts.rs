@@ -4,8 +4,8 @@ use central::api::{ReceiptRow, ReceiptsResponse};
 use usage_store::Dimension;
 
 use super::usage::{
-    QueryString, check_filters, cost_cells, cost_headings, missing_receipts_warning, saved_cell,
-    saved_heading,
+    QueryString, check_filters, cost_cells, cost_headings, limit_warning, missing_receipts_warning,
+    saved_cell, saved_heading,
 };
 use crate::args::{self, OutputFormat, UsageFilterArgs};
 use crate::client::AdminClient;
@@ -38,6 +38,9 @@ pub(super) async fn show(admin: &AdminClient, options: &args::Receipts) -> CliRe
     let found = fetch(admin, &query, &options.chosen).await?;
     if found.missing_entries > 0 {
         out::stderr_line(missing_receipts_warning(found.missing_entries));
+    }
+    if found.next.is_some() {
+        out::stderr_line(limit_warning(options.chosen.limit));
     }
     if found.receipts.is_empty() && options.request.is_some() {
         let message = "no receipt was found for that request";

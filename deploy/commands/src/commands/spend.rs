@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::print_json;
-use super::usage::QueryString;
+use super::usage::{QueryString, limit_warning};
 use crate::args::{OutputFormat, Usage};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult};
@@ -27,6 +27,9 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage, period: &str) -> 
         .take(options.chosen.limit)
         .collect::<Result<Vec<_>, _>>()
         .map_err(CliError::local)?;
+    if reader.records().next().is_some() {
+        out::stderr_line(limit_warning(options.chosen.limit));
+    }
     let mut table = Table::new(&heading.iter().collect::<Vec<_>>());
     rows.iter().for_each(|row| table.row(row.iter().map(str::to_owned).collect()));
     match options.chosen.format() {

@@ -39,6 +39,9 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
     if report.missing_entries > 0 {
         out::stderr_line(missing_receipts_warning(report.missing_entries));
     }
+    if report.next.is_some() {
+        out::stderr_line(limit_warning(options.chosen.limit));
+    }
     if let count @ 1.. = report.rows.iter().map(|row| row.total.estimated).fold(0, u64::saturating_add) {
         out::stderr_line(format!(
             "requests with an estimated or unknown cost, for lack of a price or of reported usage: {count}"
@@ -110,6 +113,11 @@ pub(super) fn saved_cell(format: OutputFormat, saved: NanoUsd) -> String {
 /// The warning for results that are missing receipts.
 pub(super) fn missing_receipts_warning(entries: u64) -> String {
     format!("incomplete result: the queried node is missing the receipts of {entries} log entries")
+}
+
+/// The warning for results that `--limit` cut short.
+pub(super) fn limit_warning(limit: usize) -> String {
+    format!("the result stops at --limit {limit}, and may be incomplete; raise it, or narrow the query")
 }
 
 /// Fetches all pages, up to `limit` rows.

@@ -171,3 +171,19 @@ fn a_short_period_is_exact_and_a_report_states_its_period() {
     assert_eq!(site.json("usage --by key --since 30m --json")["rows"][0]["calls"], 1);
     assert!(stderr(&site.run("usage --by key --since 2h")).contains(":00:00Z until now"));
 }
+
+#[test]
+fn a_report_that_its_limit_cuts_short_says_so() {
+    let site = Site::new();
+    let (gateway, printed) = start(&site, &site.provider);
+    for model in ["gpt-4o", "gpt-4o-mini"] {
+        assert_eq!(send(&gateway, word_after(&printed, "Key: "), model).0, 200);
+    }
+    until(|| site.json("usage --by model --json")["rows"][1].is_object());
+    for report in ["usage --by model", "usage --by model --period this-month", "usage receipts"] {
+        let warns = |limit: u8| {
+            stderr(&site.run(&format!("{report} --format csv --limit {limit}"))).contains("stops at --limit")
+        };
+        assert_eq!([warns(1), warns(2)], [true, false], "{report}");
+    }
+}
