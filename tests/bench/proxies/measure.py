@@ -97,8 +97,7 @@ class Trial:
         if self.profile is None:
             yield
             return
-        command = ["perf", "record", "-q", "-F", "4999", "-o", str(self.profile), "-p", ",".join(map(str, pids))]
-        with subprocess.Popen(command) as perf:
+        with _start_perf(pids, self.profile) as perf:
             try:
                 yield
             finally:
@@ -296,6 +295,20 @@ def _settled_memory_kib(pids: list[int]) -> int:
         if resident <= before:
             break
     return resident
+
+
+def _start_perf(pids: list[int], output: Path) -> subprocess.Popen[bytes]:
+    """Returns once `perf` is recording. It may exit instead if a thread ends while it attaches."""
+    command = ["perf", "record", "-qF4999", "--control=fd:0,1", "-o", str(output), "-p", ",".join(map(str, pids))]
+    for _attempt in range(20):
+        perf = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        assert perf.stdin and perf.stdout
+        perf.stdin.write(b"ping\n")
+        if perf.stdout.readline():
+            break
+        perf.communicate()
+    require(perf.returncode is None, f"`{' '.join(command)}` ended with status {perf.returncode}")
+    return perf
 
 
 def _percentiles(latencies: Sequence[float]) -> Sample:
