@@ -102,6 +102,7 @@ class Trial:
                 yield
             finally:
                 perf.send_signal(signal.SIGINT)
+                perf.wait()
 
     @contextlib.contextmanager
     def _metered(self, settle_s: float = SETTLE_S) -> Iterator[None]:
