@@ -54,8 +54,13 @@ async fn limits_and_cached_responses_hold_for_their_scope() {
     .await;
 
     mesh.operate(&["limits", "--default", "edge"]).unwrap();
-    let findings = String::from_utf8(mesh.run(&["doctor"]).stdout).unwrap();
-    assert!(findings.contains("limits count per edge"), "{findings}");
+    until("doctor reports the new default", async || {
+        String::from_utf8(mesh.run(&["doctor"]).stdout)
+            .unwrap()
+            .contains("limits count per edge")
+            .then_some(())
+    })
+    .await;
 }
 
 async fn send(mesh: &Mesh, tenant: &TenantConfig, edge: &str, model: &str, prompt: &str) -> TestResponse {
