@@ -262,7 +262,7 @@ pub(crate) fn for_writing(connection: &Connection) -> Result<(), UsageStoreError
 }
 
 /// Configures a read-only connection. Its cache lasts for one query, and adds to the node's memory meanwhile, so it is
-/// small. A spend report that follows an index reads pages again from the system's cache, and takes up to twice as long.
+/// small. A spend report that follows an index reads pages again from the system's cache, which can double its SQL time.
 pub(crate) fn for_reading(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.busy_timeout(std::time::Duration::from_millis(BUSY_MS))?;
     connection

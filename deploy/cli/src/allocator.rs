@@ -15,8 +15,8 @@ use tikv_jemalloc_sys as jemalloc;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// jemalloc's options, which it declares as a weak pointer to a C string. Transparent huge pages would enlarge an idle
-/// node. At a limit on threads, jemalloc would retry further background threads without a pause. Tasks move between
-/// threads, so every arena fragments: one for two cores, not the default of eight, saves about 2.5 MB in `soak.py`.
+/// node. At a limit on threads, jemalloc would retry further background threads without a pause. One arena for two
+/// cores, instead of the default of eight, saves about 2.5 MB a node in `soak.py`.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static OPTIONS: &[u8; 53] = b"thp:never,max_background_threads:1,narenas_ratio:0.5\0";
 
