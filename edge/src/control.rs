@@ -23,7 +23,7 @@ use futures_util::stream::{self, BoxStream, FuturesUnordered};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, PeerLinks};
 use prometheus_client::metrics::gauge::Gauge;
-use runtime::{Host, StopToken};
+use runtime::{Host, StateFiles, StopToken};
 use settings::HostPort;
 use wire::control::NodeAddr;
 
@@ -163,13 +163,19 @@ impl ControlClient {
         Self { host: host.clone(), links, options, session }
     }
 
+    /// Saves from now on what [`ControlClient::open`] restores.
+    pub(crate) fn start_saving(&self, files: &StateFiles) {
+        let data = &self.options.data;
+        level::start_saving(&self.host, files, data, self.session.level_raised());
+        self.links.endpoint().directory().start_saving(&self.host, files, data);
+        persist::start_saving(&self.host, files, &snapshot_path(data), self.session.snapshots());
+    }
+
     /// Maintains a session until `stop`, then leaves gracefully. All calls should have settled by then.
     ///
     /// # Errors
     /// [`ControlError`]: the node must stop admitting calls and exit.
     pub async fn run(self, stop: StopToken) -> Result<(), ControlError> {
-        let saver =
-            persist::persist(&self.host, &snapshot_path(&self.options.data), self.session.snapshots());
         let attach = async {
             let mut retry = None;
             let mut lost = None;
@@ -200,8 +206,6 @@ impl ControlClient {
             biased;
             result = attach_then_deregister => result,
             never = Box::pin(self.maintain_identity()) => match never {},
-            never = saver => match never {},
-            never = level::persist(&self.host, &self.options.data, self.session.level_raised()) => match never {},
             never = self.manage_offline_credit() => match never {},
             never = self.maintain_connections() => match never {},
         }

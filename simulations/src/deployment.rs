@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use central::api::ChangeResponse;
-use runtime::{Host, Lock, StopHandle, StopToken, write_atomic};
+use runtime::{Host, Lock, StopHandle, StopToken, Task, write_atomic};
 use thiserror::Error;
 
 use crate::authority::{EnrolError, SimCa};
@@ -109,7 +109,7 @@ pub enum DeployError {
 #[derive(Clone, Debug)]
 pub struct Deployment {
     nodes: Arc<BTreeMap<String, DeployedNode>>,
-    stoppers: Arc<Lock<BTreeMap<String, StopHandle>>>,
+    processes: Arc<Lock<BTreeMap<String, NodeProcess>>>,
     ended: Arc<Lock<Vec<String>>>,
     operator: SimOperator,
     authority: Arc<SimCa>,
@@ -120,6 +120,13 @@ pub struct Deployment {
 struct DeployedNode {
     machine: Machine,
     kind: DeployedKind,
+}
+
+/// The process of a node that was started last.
+#[derive(Debug)]
+struct NodeProcess {
+    stopper: StopHandle,
+    main: Task<()>,
 }
 
 #[derive(Debug)]
@@ -175,7 +182,7 @@ impl Deployment {
         let authority = Arc::new(authority);
         let deployment = Self {
             nodes: Arc::new(nodes),
-            stoppers: Arc::default(),
+            processes: Arc::default(),
             ended: Arc::default(),
             operator,
             authority,
@@ -234,7 +241,7 @@ impl Deployment {
         let authority = Arc::new(authority);
         let deployment = Self {
             nodes: Arc::new(nodes),
-            stoppers: Arc::default(),
+            processes: Arc::default(),
             ended: Arc::default(),
             operator,
             authority,
@@ -301,26 +308,32 @@ impl Deployment {
     fn start_node(&self, name: &str, node: &DeployedNode) {
         let host = node.machine.start();
         let (stopper, stop) = StopHandle::new();
-        self.stoppers.lock().insert(name.to_owned(), stopper);
         let running = node.run(host.clone(), stop.clone());
         let ended = Arc::clone(&self.ended);
-        let name = name.to_owned();
-        drop(host.spawn("node", async move {
+        let node = name.to_owned();
+        let main = host.spawn("node", async move {
             let why = match running.await {
                 Err(why) => why,
                 Ok(()) if stop.is_requested() => return,
                 Ok(()) => "ended by itself".to_owned(),
             };
-            tracing::error!(node = name, why, "a node ended");
-            ended.lock().push(format!("{name}: {why}"));
-        }));
+            tracing::error!(node, why, "a node ended");
+            ended.lock().push(format!("{node}: {why}"));
+        });
+        self.processes.lock().insert(name.to_owned(), NodeProcess { stopper, main });
     }
 
     /// Asks the node called `name` to stop in good order.
     pub fn stop(&self, name: &str) {
-        if let Some(stopper) = self.stoppers.lock().get(name) {
-            stopper.stop();
+        if let Some(process) = self.processes.lock().get(name) {
+            process.stopper.stop();
         }
+    }
+
+    /// Whether the node called `name` has returned. A real process exits then, without waiting for other tasks.
+    #[must_use]
+    pub fn has_exited(&self, name: &str) -> bool {
+        self.processes.lock().get(name).is_some_and(|process| process.main.is_finished())
     }
 
     /// Nodes that ended without being asked or killed, and why.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::Stamp;
 use mesh::MeshEndpoint;
-use runtime::{AbortOnDrop, Host};
+use runtime::{AbortOnDrop, Host, StateFiles};
 use settings::HostPort;
 use tokio::sync::watch;
 
@@ -36,6 +36,9 @@ pub(super) fn start(
     let upkeep = async move {
         let credentials = signer.endpoint.credentials();
         let directory = signer.endpoint.directory();
+        // A shutdown need not wait for the file, because the Raft log has the same directory.
+        let files = StateFiles::new(&signer.host);
+        directory.start_saving(&signer.host, &files, &data);
         let renew = || async { signer.renew(&credentials.certificate()).await };
         let mut changes = published.clone();
         let manage_members = async {
@@ -50,7 +53,6 @@ pub(super) fn start(
             biased;
             () = signer.follow_directory(published) => {}
             () = manage_members => {}
-            never = directory.persist(&signer.host, &data) => match never {},
             never = credentials.keep_renewed(directory, renew, |at| metrics.certificate_expires(at)) => match never {},
         }
     };

@@ -19,7 +19,7 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 impl ControlClient {
-    /// Applies and saves central's revocations, renews the certificate, and follows the advertised name.
+    /// Applies central's revocations, renews the certificate, and follows the advertised name.
     pub(super) async fn maintain_identity(&self) -> Infallible {
         let endpoint = self.links.endpoint();
         let renew = || self.request(&RENEWAL, IdentityRequest::Renew);
@@ -31,7 +31,6 @@ impl ControlClient {
         tokio::select! {
             biased;
             never = self.follow_directory() => never,
-            never = endpoint.directory().persist(&self.host, &self.options.data) => never,
             never = endpoint.credentials().keep_renewed(endpoint.directory(), renew, report) => never,
             never = self.follow_advertised_name() => never,
         }

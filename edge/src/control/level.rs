@@ -2,16 +2,12 @@
 //!
 //! The file exists only above level 1, and a release that knows only level 1 ignores it.
 
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
 
-use runtime::Host;
+use runtime::{Host, StateFiles};
 use tokio::sync::Notify;
-
-/// Delay before a failed write is retried.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 fn path(data: &Path) -> PathBuf {
     data.join("level")
@@ -30,14 +26,11 @@ pub(super) async fn restore(host: &Host, data: &Path) {
 }
 
 /// Saves the level in force each time `raised` is notified.
-pub(super) async fn persist(host: &Host, data: &Path, raised: &Notify) -> Infallible {
-    loop {
-        raised.notified().await;
-        while let Err(error) = write(host, data).await {
-            tracing::warn!(%error, "cannot save the format level");
-            host.sleep(RETRY_DELAY).await;
-        }
-    }
+pub(super) fn start_saving(host: &Host, files: &StateFiles, data: &Path, raised: Arc<Notify>) {
+    let (own, data) = (host.clone(), data.to_owned());
+    let changed = async move || raised.notified().await;
+    let writer = files.writer("the format level", changed, async move || write(&own, &data).await);
+    drop(host.spawn("level-file", writer));
 }
 
 async fn write(host: &Host, data: &Path) -> std::io::Result<()> {

@@ -5,15 +5,13 @@
 
 mod appended;
 
-use std::convert::Infallible;
-use std::future::Future;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use base::level::FIRST_LEVEL;
 use base::{Epoch, Stamp, WallMs};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use runtime::Host;
+use runtime::{Host, StateFiles};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, CatalogObject, Change};
 use wire::codec;
@@ -98,26 +96,15 @@ fn parse_snapshot(bytes: &[u8]) -> Option<SavedSnapshot> {
     appended::parse(bytes).or_else(|| parse::<SnapshotFileV1>(bytes).map(SavedSnapshot::from))
 }
 
-/// Saves each new snapshot; never returns.
-pub(super) fn persist(
-    host: &Host,
-    path: &Path,
-    snapshots: &SnapshotStore,
-) -> impl Future<Output = Infallible> + use<> {
-    let host: Host = host.clone();
-    let path: PathBuf = path.to_owned();
-    let snapshots: SnapshotStore = snapshots.clone();
-    async move {
-        let mut changes = snapshots.watch();
-        let mut appender = None;
-        loop {
-            // A refresh is due or something changed; both are a reason to write.
-            let _changed = host.timeout(REFRESH_INTERVAL, changes.next()).await;
-            if let Err(error) = write(&host, &path, &snapshots, &mut appender).await {
-                tracing::warn!(%error, path = %path.display(), "cannot save the snapshot");
-            }
-        }
-    }
+/// Saves each new snapshot.
+pub(super) fn start_saving(host: &Host, files: &StateFiles, path: &Path, snapshots: &SnapshotStore) {
+    let (timer, mut changes) = (host.clone(), snapshots.watch());
+    let changed_or_due =
+        async move || timer.timeout(REFRESH_INTERVAL, changes.next()).await.unwrap_or_default();
+    let (own, path, snapshots) = (host.clone(), path.to_owned(), snapshots.clone());
+    let mut appender = None;
+    let save = async move || write(&own, &path, &snapshots, &mut appender).await;
+    drop(host.spawn("snapshot-file", files.writer("the snapshot", changed_or_due, save)));
 }
 
 async fn write(

@@ -39,7 +39,7 @@ pub(super) struct ControlSession {
     unknown_usage: Option<UnknownUsageMetrics>,
     installer: ConfigInstaller,
     state: Lock<SessionState>,
-    level_raised: Notify,
+    level_raised: Arc<Notify>,
     directory_received: Notify,
 }
 
@@ -99,7 +99,7 @@ impl ControlSession {
             token_counter,
             unknown_usage: None,
             state,
-            level_raised: Notify::new(),
+            level_raised: Arc::default(),
             directory_received: Notify::new(),
         }
     }
@@ -272,8 +272,8 @@ impl ControlSession {
     }
 
     /// Notified when the format level in force rises.
-    pub(super) const fn level_raised(&self) -> &Notify {
-        &self.level_raised
+    pub(super) fn level_raised(&self) -> Arc<Notify> {
+        Arc::clone(&self.level_raised)
     }
 
     /// The missing tokenizers, if they differ from what central was last sent.

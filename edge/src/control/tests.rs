@@ -313,9 +313,10 @@ impl Edge {
     }
 
     async fn save(&self, data: &Path) {
-        let keeping = persist::persist(&self.host, &data.join("snapshot"), self.session.snapshots());
+        let files = runtime::StateFiles::new(&self.host);
+        persist::start_saving(&self.host, &files, &data.join("snapshot"), self.session.snapshots());
         self.session.snapshots().install_nodes(Vec::new());
-        assert!(self.host.timeout(Duration::from_secs(70), keeping).await.is_err());
+        files.close().await;
     }
 
     /// Ends the process with its calls still in flight.

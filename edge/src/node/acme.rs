@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Name, Only, Role};
+use base::{Feature, Mono, Name, Only, Role};
 use geodns::LiveZone;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
-use runtime::{AbortOnDrop, Host, Lock, StopToken};
+use runtime::{AbortOnDrop, Host, Lock, StateFiles, StopToken};
 use telemetry::metrics::AcmeMetrics;
 use tokio::sync::watch;
 use wire::acme::{AcmeAck, AcmeSubscription, AcmeUpdate, ChallengeResponse, ListenerKeyPair};
@@ -24,8 +24,6 @@ use crate::pipeline::services::Edge;
 
 /// Interval between attempts to subscribe at a central node.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval between checks for a renewed node key, and between retries of a failed write.
-const RESEAL_INTERVAL: Duration = Duration::from_secs(1);
 /// A certificate that is still missing this long after startup causes a warning.
 const MISSING_WARNING_DELAY: Duration = Duration::from_secs(30);
 
@@ -102,6 +100,7 @@ impl AcmeResponder {
         self: &Arc<Self>,
         edge: &Edge,
         node: NodeCredentials,
+        files: &StateFiles,
         data: &Path,
         stop: StopToken,
     ) {
@@ -109,6 +108,7 @@ impl AcmeResponder {
         if !self.listeners.names().is_empty() {
             self.offer(file.load().await);
         }
+        file.start_saving(files, "the listeners' certificates", self.certificates.subscribe());
         let host = edge.host.clone();
         let links = edge.dispatcher.mesh().clone();
         let snapshots = edge.snapshots.clone();
@@ -139,7 +139,6 @@ impl AcmeResponder {
                     });
                 }
                 let certificates = Arc::clone(&held.borrow_and_update());
-                file.save(&certificates).await;
                 let earlier = std::mem::replace(&mut reported, responder.listeners.names());
                 earlier.difference(&reported).for_each(|name| metrics.remove(name));
                 responder.report(&certificates, &metrics, warn_at.take_if(|at| *at <= host.now()).is_some());
@@ -149,7 +148,7 @@ impl AcmeResponder {
                     Ok(()) = needs.changed() => subscriptions.clear(),
                     Ok(()) = held.changed() => {}
                     () = changes.next() => {}
-                    () = host.sleep(RESEAL_INTERVAL), if !responder.listeners.names().is_empty() => {}
+                    () = host.sleep_until(warn_at.unwrap_or(Mono::ZERO)), if warn_at.is_some() => {}
                 }
             }
         }));

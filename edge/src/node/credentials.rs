@@ -12,7 +12,7 @@ use std::time::Duration;
 use base::{Feature, Name, Only, Role};
 use egress::Egress;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
-use runtime::{AbortOnDrop, Host, StopToken};
+use runtime::{AbortOnDrop, Host, StateFiles, StopToken};
 use tokio::sync::watch;
 use wire::control::StreamPurpose;
 use wire::credentials::{CredentialSet, UpstreamId};
@@ -25,8 +25,6 @@ use crate::snapshot::SnapshotStore;
 
 /// Interval between attempts to subscribe at a central node.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval between checks for a renewed node key, and between retries of a failed write.
-const RESEAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The credentials in force.
 pub(crate) type CurrentCredentials = watch::Receiver<Arc<CredentialSet>>;
@@ -43,6 +41,7 @@ impl SealedContent for CredentialSet {
 pub(super) async fn start(
     edge: &Edge,
     node: NodeCredentials,
+    files: &StateFiles,
     data: &Path,
     stop: StopToken,
 ) -> CredentialSubscriber {
@@ -55,7 +54,8 @@ pub(super) async fn start(
         has_set: Arc::new(AtomicBool::new(!stored.upstreams.is_empty())),
         held: watch::Sender::new(Arc::new(stored)),
     };
-    drop(edge.host.spawn("upstream-credentials", subscriber.clone().run(edge.snapshots.clone(), file, stop)));
+    file.start_saving(files, "the upstreams' credentials", subscriber.held.subscribe());
+    drop(edge.host.spawn("upstream-credentials", subscriber.clone().run(edge.snapshots.clone(), stop)));
     subscriber
 }
 
@@ -79,10 +79,9 @@ impl CredentialSubscriber {
             || (self.has_set.load(Ordering::Acquire) && is_applied())
     }
 
-    /// Keeps one subscription at each central node, and the file equal to the set in force.
-    async fn run(self, snapshots: SnapshotStore, mut file: SealedFile<CredentialSet>, stop: StopToken) {
+    /// Keeps one subscription at each central node.
+    async fn run(self, snapshots: SnapshotStore, stop: StopToken) {
         let mut changes = snapshots.watch();
-        let mut held = self.held.subscribe();
         let mut subscriptions: BTreeMap<Name, [AbortOnDrop<()>; 2]> = BTreeMap::new();
         loop {
             let nodes = snapshots.nodes();
@@ -97,14 +96,10 @@ impl CredentialSubscriber {
                     ]
                 });
             }
-            let set = Arc::clone(&held.borrow_and_update());
-            file.save(&set).await;
             tokio::select! {
                 biased;
                 () = stop.requested() => return,
-                Ok(()) = held.changed() => {}
                 () = changes.next() => {}
-                () = self.host.sleep(RESEAL_INTERVAL) => {}
             }
         }
     }

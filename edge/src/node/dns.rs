@@ -15,7 +15,7 @@ use std::time::Duration;
 use base::{RegionName, Role, Since};
 use geodns::{GeoService, GeoSources, GeoStartError};
 use mesh::FrameSender;
-use runtime::{Host, StopHandle, StopToken};
+use runtime::{Host, StateFiles, StopHandle, StopToken};
 use wire::catalog::dns::ManagedZone;
 use wire::dns::{Announcement, DnsProblem, DnsReport};
 use wire::frame::FrameKind;
@@ -54,6 +54,9 @@ pub(super) struct DnsTask {
     https: OpenPort<Vec<StopHandle>>,
     /// The name server of the managed zone.
     dns: OpenPort<NameServer>,
+    /// The edges of the managed zone, once it was served.
+    known: Option<KnownEdges>,
+    files: StateFiles,
     database: DatabaseCache,
 }
 
@@ -65,6 +68,7 @@ impl DnsTask {
         mesh_address: IpAddr,
         opener: &ListenerOpener,
         acme: &Arc<AcmeResponder>,
+        files: &StateFiles,
     ) -> Self {
         acme.set_managed(zone_object(edge).as_ref().filter(|_| config.managed_dns).map(|zone| &zone.name));
         Self {
@@ -75,6 +79,8 @@ impl DnsTask {
             mesh_address,
             https: OpenPort::new("HTTPS"),
             dns: OpenPort::new("DNS"),
+            known: None,
+            files: files.clone(),
             database: DatabaseCache::new(&config.data),
         }
     }
@@ -87,7 +93,8 @@ impl DnsTask {
         if let Some(service) = service {
             if service.zone().is_some() {
                 self.acme.set_zone(service.zone());
-                of_file = NameServer::start(&edge, service, KnownEdges::load(&edge, &self.config.data).await);
+                let known = KnownEdges::open(&edge.host, &self.files, &self.config.data).await;
+                of_file = NameServer::start(&edge, service, known);
             } else {
                 drop(edge.host.spawn("geo", service.run(edge.node.metrics.geo.clone(), stop.clone())));
             }
@@ -172,6 +179,10 @@ impl DnsTask {
         if was_open && self.dns.open.is_none() {
             self.acme.set_zone(None);
         }
+        // Announcements become outdated while no zone is served, and would give a later zone wrong NS records.
+        if let Some(known) = self.known.as_ref().filter(|_known| zone.is_none()) {
+            known.clear();
+        }
         if let Some((port, zone)) = due.zip(zone) {
             let opened = self.open_dns(&port, zone, Announcement { serves_dns: true, ..announcement }).await;
             self.dns.finish(opened);
@@ -179,7 +190,7 @@ impl DnsTask {
     }
 
     async fn open_dns(
-        &self,
+        &mut self,
         port: &PublicPort,
         zone: &ManagedZone,
         own: Announcement,
@@ -187,7 +198,12 @@ impl DnsTask {
         let edge = &self.edge;
         let invalid = || std::io::Error::other("the domain is invalid");
         let listen = port.local_addresses(&edge.host).await?;
-        let known = KnownEdges::load(edge, &self.config.data).await;
+        let known = match &self.known {
+            Some(known) => known.clone(),
+            None => {
+                self.known.insert(KnownEdges::open(&edge.host, &self.files, &self.config.data).await).clone()
+            }
+        };
         let mut config = managed_zone(zone, &known.with_own(edge, own)).ok_or_else(invalid)?;
         config.listen = listen;
         let mut databases = self.config.geo.clone().unwrap_or_default();

@@ -5,16 +5,23 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh::NodeCredentials;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use runtime::Host;
+use runtime::{Host, StateFiles};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use wire::codec;
 
+/// Interval between checks for a renewed node key.
+const RESEAL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A set of credentials with its own file. The default value is the empty set.
-pub(super) trait SealedContent: Clone + Default + Serialize + DeserializeOwned {
+pub(super) trait SealedContent:
+    Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
+{
     /// The label of the key derivation. It is part of the file's format.
     const PURPOSE: &'static [u8];
 
@@ -35,14 +42,12 @@ pub(super) struct SealedFile<T> {
     path: PathBuf,
     /// The set that was last read or written, and its key.
     stored: (Arc<T>, Key),
-    /// Whether the last write failed, so that a series of failures is logged once.
-    failing: bool,
 }
 
 impl<T: SealedContent> SealedFile<T> {
     pub(super) fn new(host: &Host, node: NodeCredentials, path: PathBuf) -> Self {
         let stored = (Arc::default(), node.derive_key(T::PURPOSE));
-        Self { host: host.clone(), node, path, stored, failing: false }
+        Self { host: host.clone(), node, path, stored }
     }
 
     /// The stored set; an empty one when the file is absent or cannot be decrypted.
@@ -63,23 +68,42 @@ impl<T: SealedContent> SealedFile<T> {
         T::clone(&self.stored.0)
     }
 
+    /// Keeps the file equal to `held`, under the node's present key.
+    pub(super) fn start_saving(
+        mut self,
+        files: &StateFiles,
+        contents: &'static str,
+        held: watch::Receiver<Arc<T>>,
+    ) {
+        let (host, timer) = (self.host.clone(), self.host.clone());
+        let mut changes = held.clone();
+        changes.mark_changed();
+        let changed_or_due = async move || {
+            let is_empty = changes.borrow().has_none();
+            tokio::select! {
+                biased;
+                Ok(()) = changes.changed() => {}
+                () = timer.sleep(RESEAL_INTERVAL), if !is_empty => {}
+                else => std::future::pending().await,
+            }
+        };
+        let save = async move || {
+            let set = Arc::clone(&held.borrow());
+            self.save(&set).await
+        };
+        drop(host.spawn("sealed-file", files.writer(contents, changed_or_due, save)));
+    }
+
     /// Writes `set`, unless the file already holds it under the node's present key.
-    pub(super) async fn save(&mut self, set: &Arc<T>) {
+    async fn save(&mut self, set: &Arc<T>) -> io::Result<()> {
         let (stored, stored_key) = &self.stored;
         let key = self.node.derive_key(T::PURPOSE);
         let is_same = Arc::ptr_eq(stored, set) || stored.is_same(set);
-        let written = match is_same && (key == *stored_key || set.has_none()) {
-            true => Ok(()),
-            false => self.write(&key, set).await,
-        };
-        match &written {
-            Ok(()) => self.stored = (Arc::clone(set), key),
-            Err(_) if self.failing => {}
-            Err(error) => {
-                tracing::warn!(%error, path = %self.path.display(), "cannot store credentials; retrying");
-            }
+        if !(is_same && (key == *stored_key || set.has_none())) {
+            self.write(&key, set).await?;
         }
-        self.failing = written.is_err();
+        self.stored = (Arc::clone(set), key);
+        Ok(())
     }
 
     async fn write(&self, key: &Key, set: &T) -> io::Result<()> {
@@ -120,7 +144,6 @@ fn decrypt<T: DeserializeOwned>(key: &Key, bytes: &[u8]) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::time::Duration;
 
     use mesh::pki;
     use wire::catalog::Auth;
@@ -154,7 +177,7 @@ mod tests {
         let node = issue().await;
         let mut file = SealedFile::new(&host, node.clone(), path.clone());
 
-        file.save(&set).await;
+        file.save(&set).await.unwrap();
         let bytes = host.disk().read(&path).await.unwrap();
         assert!(!String::from_utf8_lossy(&bytes).contains("canary"));
         assert_eq!(load(&node).await, *set);
@@ -162,10 +185,10 @@ mod tests {
         let renewed = issue().await;
         assert_eq!(decrypt::<CredentialSet>(&renewed.derive_key(CredentialSet::PURPOSE), &bytes), None);
         assert!(node.reload().await.unwrap());
-        file.save(&set).await;
+        file.save(&set).await.unwrap();
         assert_eq!(load(&renewed).await, *set);
 
-        file.save(&Arc::default()).await;
+        file.save(&Arc::default()).await.unwrap();
         assert_eq!(host.disk().read(&path).await.unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::{Mono, Name, WallMs};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerLinks};
+use runtime::StateFiles;
 use steering::PlanState;
 use wire::control::StreamPurpose;
 use wire::frame::FrameKind;
@@ -121,18 +122,20 @@ impl RegionSteering {
         }
     }
 
-    /// Saves each new plan, with its creation time on this machine's clock.
-    pub(super) async fn save(self: Arc<Self>, path: PathBuf) {
-        let mut updates = self.plan.subscribe();
-        while updates.changed().await.is_ok() {
-            let CurrentPlan { schedule, notice, .. } = updates.borrow_and_update().clone();
-            let age = u64::try_from(schedule.age(self.host.now()).as_millis()).unwrap_or(u64::MAX);
-            let created_at = WallMs::from_millis(self.host.system_wall().as_millis().saturating_sub(age));
-            if let Err(error) =
-                persist::store(&self.host, &path, &(schedule.table(), notice, created_at)).await
-            {
-                tracing::warn!(%error, path = %path.display(), "cannot save the plan");
-            }
-        }
+    /// Saves each new plan.
+    pub(super) fn start_saving(self: &Arc<Self>, files: &StateFiles, path: PathBuf) {
+        let (regions, mut updates) = (Arc::clone(self), self.plan.subscribe());
+        // The writer holds the sender, so the channel stays open.
+        let changed = async move || updates.changed().await.unwrap_or_default();
+        let writer = files.writer("the plan", changed, async move || regions.save(&path).await);
+        drop(self.host.spawn("plan-file", writer));
+    }
+
+    /// Saves the plan with its creation time on this machine's clock.
+    async fn save(&self, path: &Path) -> std::io::Result<()> {
+        let CurrentPlan { schedule, notice, .. } = self.plan.borrow().clone();
+        let age = u64::try_from(schedule.age(self.host.now()).as_millis()).unwrap_or(u64::MAX);
+        let created_at = WallMs::from_millis(self.host.system_wall().as_millis().saturating_sub(age));
+        persist::store(&self.host, path, &(schedule.table(), notice, created_at)).await
     }
 }

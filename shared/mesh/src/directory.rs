@@ -4,15 +4,13 @@
 //! finds central nodes that have moved.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::{Name, Role, Stamp, WallMs};
-use runtime::{Host, Lock};
+use runtime::{Disk, Host, Lock, StateFiles};
 use tokio::sync::Notify;
 use wire::codec;
 use wire::identity::{NodeDirectory, Revocation};
@@ -23,8 +21,6 @@ use crate::{MeshConnection, NodeIdentity, PeerCheck, PeerRejection};
 
 /// Name of the saved copy in a node's data directory.
 const FILE: &str = "directory";
-/// Delay before a failed write is retried.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The revocations and addresses that an endpoint applies to its peers. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -160,23 +156,24 @@ impl PeerDirectory {
     }
 
     /// Saves the directory in `data` after each change. Nothing is written while it has always been empty.
-    pub async fn persist(&self, host: &Host, data: &Path) -> Infallible {
-        loop {
-            self.changed.notified().await;
-            while let Err(error) = self.save(host, data).await {
-                tracing::warn!(%error, "cannot save the revocations and addresses of nodes");
-                host.sleep(RETRY_DELAY).await;
-            }
-        }
+    pub fn start_saving(&self, host: &Host, files: &StateFiles, data: &Path) {
+        let changed = Arc::clone(&self.changed);
+        let (directory, disk, path) = (self.clone(), Arc::clone(host.disk()), data.join(FILE));
+        let writer = files.writer(
+            "the revocations and addresses of nodes",
+            async move || changed.notified().await,
+            async move || directory.save(disk.as_ref(), &path).await,
+        );
+        drop(host.spawn("directory-file", writer));
     }
 
-    async fn save(&self, host: &Host, data: &Path) -> io::Result<()> {
+    async fn save(&self, disk: &dyn Disk, path: &Path) -> io::Result<()> {
         let saved = {
             let state = self.state.lock();
             (state.stamp, Arc::clone(&state.current))
         };
         let bytes = codec::encode(&saved).map_err(io::Error::other)?;
-        runtime::write_atomic(host.disk().as_ref(), &data.join(FILE), bytes.into()).await
+        runtime::write_atomic(disk, path, bytes.into()).await
     }
 }
 

@@ -18,6 +18,7 @@ mod nodes;
 mod placement;
 mod restore;
 mod short_budgets;
+mod shutdown;
 mod stranding;
 mod streams;
 mod upgrade;

@@ -1,7 +1,7 @@
 //! A running name server: it monitors every edge of the mesh, and derives its zone from their announcements.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use base::{Mono, Name, RegionName, Role};
 use geo::GeoPoint;
 use geodns::{GeoService, LiveZone};
 use mesh::{MeshConnection, MeshError};
-use runtime::{AbortOnDrop, Host, Lock, StopHandle};
+use runtime::{AbortOnDrop, Host, Lock, StateFiles, StopHandle};
 use tokio::sync::watch;
 use wire::codec;
 use wire::control::StreamPurpose;
@@ -31,16 +31,30 @@ const RETENTION: Duration = Duration::from_secs(600);
 /// The last announcement of each edge. They are saved, so that a name server starts with its whole zone.
 #[derive(Clone)]
 pub(super) struct KnownEdges {
-    path: PathBuf,
     edges: watch::Sender<AnnouncedEdges>,
 }
 
 impl KnownEdges {
-    /// Without a readable file, the edges' next reports fill the table.
-    pub(super) async fn load(edge: &Edge, data: &Path) -> Self {
-        let path = data.join("dns-edges");
-        let saved = edge.host.disk().read(&path).await.ok().and_then(|bytes| codec::decode(&bytes).ok());
-        Self { path, edges: watch::Sender::new(saved.unwrap_or_default()) }
+    /// Reads the file in `data`, and saves each change to it. Without a readable file, the edges' next reports fill the
+    /// table.
+    pub(super) async fn open(host: &Host, files: &StateFiles, data: &Path) -> Self {
+        let (disk, path) = (Arc::clone(host.disk()), data.join("dns-edges"));
+        let saved = disk.read(&path).await.ok().and_then(|bytes| codec::decode(&bytes).ok());
+        let (edges, mut changes) = watch::channel::<AnnouncedEdges>(saved.unwrap_or_default());
+        let known = Self { edges: edges.clone() };
+        // The writer holds a sender, so the channel stays open.
+        let changed = async move || changes.changed().await.unwrap_or_default();
+        let save = async move || {
+            let bytes = codec::encode(&*edges.borrow()).map_err(std::io::Error::other)?;
+            runtime::write_atomic(disk.as_ref(), &path, bytes.into()).await
+        };
+        drop(host.spawn("dns-edges-file", files.writer("the edges of the DNS zone", changed, save)));
+        known
+    }
+
+    /// Forgets all announcements.
+    pub(super) fn clear(&self) {
+        self.edges.send_if_modified(|edges| !std::mem::take(edges).is_empty());
     }
 
     /// Records this edge's announcement, and returns all.
@@ -53,17 +67,6 @@ impl KnownEdges {
         let entry = (region.clone(), announcement);
         self.edges.send_if_modified(|edges| edges.insert(name.clone(), entry.clone()) != Some(entry));
     }
-
-    async fn save_changes(self, host: Host) {
-        let mut changes = self.edges.subscribe();
-        changes.mark_changed();
-        while changes.changed().await.is_ok() {
-            let Ok(bytes) = codec::encode(&*changes.borrow_and_update()) else { continue };
-            if let Err(error) = runtime::write_atomic(host.disk().as_ref(), &self.path, bytes.into()).await {
-                tracing::warn!(%error, path = %self.path.display(), "cannot save the edges of the DNS zone");
-            }
-        }
-    }
 }
 
 /// Answers queries until it is dropped.
@@ -72,7 +75,6 @@ pub(super) struct NameServer {
     zone: LiveZone,
     known: KnownEdges,
     monitors: BTreeMap<Name, (Arc<HealthMonitor>, AbortOnDrop<()>)>,
-    _saving: AbortOnDrop<()>,
     _serving: StopHandle,
 }
 
@@ -83,8 +85,7 @@ impl NameServer {
         let host = &edge.host;
         let (_serving, stop) = StopHandle::new();
         drop(host.spawn("name-server", service.run(edge.node.metrics.geo.clone(), stop)));
-        let _saving = host.spawn("dns-edges", known.clone().save_changes(host.clone())).abort_on_drop();
-        Some(Self { edge: Arc::clone(edge), zone, known, monitors: BTreeMap::new(), _saving, _serving })
+        Some(Self { edge: Arc::clone(edge), zone, known, monitors: BTreeMap::new(), _serving })
     }
 
     /// Serves the zone that `derive` makes of the announcements, and adds its state to `report`.

@@ -127,7 +127,11 @@ async fn a_managed_zone_waits_for_its_port_and_is_served_after_a_restart_without
     answers(port, "api.mesh.test", &[]).await;
     mesh.operate(&["dns", "disable", "--yes"]).unwrap();
     until("a closed port", async || host.connect("127.0.0.1", port).await.err()).await;
-    enable("mesh.test").unwrap();
+    mesh::kill(mesh.edge("us").pid);
+    let printed = enable("mesh.test").unwrap();
+    assert!(!printed.contains("127-0-0-2"), "a name server of the earlier zone is gone: {printed}");
+    mesh.restart("edge-us");
+    answers(port, "ns-127-0-0-2.mesh.test", &["127.0.0.2"]).await;
 
     mesh.terminate("edge-eu");
     until("the stop", async || mesh.ended("edge-eu")).await;

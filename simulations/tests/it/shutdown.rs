@@ -1,0 +1,78 @@
+//! Tests that an edge with a slow disk saves what it last received before it exits gracefully.
+
+#![cfg(test)]
+
+use std::time::Duration;
+
+use simulations::caller::SimClient;
+use simulations::deployment::{Deployment, MODELS, MeshLayout, PROVIDER_KEY};
+use simulations::engine::{DiskFaults, EngineOptions, Link, PowerLoss, World, run};
+
+const EDGE: &str = "edge-eu";
+const CENTRAL: &str = "central-eu";
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn an_edge_restarts_without_central_with_the_keys_and_credentials_that_it_had_at_its_graceful_stop() {
+    for seed in 0..4 {
+        run(&EngineOptions::seed(seed), restart_after_a_rotation).unwrap();
+    }
+}
+
+async fn restart_after_a_rotation(world: World) {
+    world.default_link(Link { delay: MS, ..Link::default() });
+    let layout = MeshLayout {
+        centrals: vec!["eu"],
+        edges: vec!["eu"],
+        models: vec!["provider"],
+        ..MeshLayout::default()
+    };
+    let mesh = Deployment::new(&world, &layout).await.unwrap();
+    let edge = mesh.machine(EDGE).unwrap();
+    let host = world.machine("caller").start();
+    let status = async |generation| {
+        let response = SimClient::new(host.clone(), &key(generation)).chat(EDGE, "hosted", false).await;
+        response.ok().map(|response| response.status)
+    };
+    mesh.apply(CENTRAL, &catalog(1, PROVIDER_KEY)).await.unwrap();
+    until(&world, "the first key", async || status(1).await == Some(200)).await;
+
+    // The last change arrives while the one before it is being written.
+    edge.disk_faults(|disk| disk.sync_jitter = SECOND);
+    mesh.apply(CENTRAL, &catalog(2, "sk-mistyped")).await.unwrap();
+    mesh.apply(CENTRAL, &catalog(3, PROVIDER_KEY)).await.unwrap();
+    world.sleep(20 * MS).await;
+    mesh.stop(EDGE);
+    until(&world, "the exit", async || mesh.has_exited(EDGE)).await;
+    edge.power_off(PowerLoss::Unsynced);
+
+    mesh.machine(CENTRAL).unwrap().crash();
+    edge.disk_faults(|disk| *disk = DiskFaults::default());
+    mesh.start(EDGE);
+    until(&world, "a response", async || status(1).await.is_some()).await;
+    assert_eq!([status(1).await, status(2).await, status(3).await], [401, 401, 200].map(Some));
+}
+
+async fn until(world: &World, what: &str, is_done: impl AsyncFn() -> bool) {
+    let began = world.now();
+    while !is_done().await {
+        assert!(world.now().since(began) < 30 * SECOND, "never came: {what}");
+        world.sleep(MS).await;
+    }
+}
+
+fn key(generation: u8) -> String {
+    format!("sk-generation-{generation}-0123456789abcdef0123456789abcdef")
+}
+
+/// A provider that the edge calls itself, and one key.
+fn catalog(generation: u8, credential: &str) -> String {
+    format!(
+        "tenants: [{{name: acme}}]\napps: [{{tenant: acme, name: web}}]\n\
+         keys: [{{name: web, tenant: acme, app: web, secret: {}}}]\n\
+         providers: [{{name: vendor, base_url: \"http://model-provider:{MODELS}\", direct: [eu], credential: {credential}}}]\n\
+         models: [{{name: hosted, provider: vendor, price: {{input: 1, output: 2}}, context: 8192, output_cap: 64}}]\n",
+        key(generation)
+    )
+}
