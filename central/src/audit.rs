@@ -15,7 +15,7 @@ use central_core::audit::{
 };
 use central_core::{Command, CredentialId, ReplicaOrigin, ReplicatedState};
 use data_encoding::HEXLOWER;
-use runtime::{AbortOnDrop, Host, Lock};
+use runtime::{AbortOnDrop, Host, Lock, StopToken};
 use telemetry::metrics::AuditMetrics;
 use tokio::sync::Notify;
 
@@ -63,9 +63,12 @@ impl AuditLog {
         self: &Arc<Self>,
         retention: AuditRetention,
         metrics: AuditMetrics,
+        stop: &StopToken,
     ) -> [AbortOnDrop<()>; 2] {
         [
-            self.host.spawn("audit-events", Arc::clone(self).commit_events()).abort_on_drop(),
+            self.host
+                .spawn("audit-events", stop.track(Arc::clone(self).commit_events(stop.clone())))
+                .abort_on_drop(),
             self.host
                 .spawn("audit-maintenance", Arc::clone(self).maintain(retention, metrics))
                 .abort_on_drop(),
@@ -142,20 +145,27 @@ impl AuditLog {
         self.consensus.propose(Command::Audit(Only(Box::new(command)))).await.map(drop)
     }
 
-    async fn commit_events(self: Arc<Self>) {
+    /// Commits the queued events in batches. The last batch follows `stop` at once.
+    async fn commit_events(self: Arc<Self>, stop: StopToken) {
         let scope = AuditScope::new(AuditActor::system("central"), String::new());
         loop {
-            self.queued.notified().await;
+            tokio::select! {
+                biased;
+                () = stop.requested() => {}
+                () = self.queued.notified() => {}
+            }
             for batch in 1..=BATCHES_PER_WINDOW {
-                self.host.sleep(BATCH_INTERVAL).await;
-                let events = self.events.lock().take(batch == BATCHES_PER_WINDOW);
-                if events.is_empty() {
-                    continue;
+                let is_last = self.host.timeout(BATCH_INTERVAL, stop.requested()).await.is_ok();
+                let events = self.events.lock().take(is_last || batch == BATCHES_PER_WINDOW);
+                if !events.is_empty() {
+                    let command = Command::Audit(Only(Box::new(AuditCommand::Record(events))));
+                    let command = self.consensus.attributed(&scope, command);
+                    while self.consensus.propose(command.clone()).await.is_err() && !stop.is_requested() {
+                        self.host.sleep(BATCH_INTERVAL).await;
+                    }
                 }
-                let command = Command::Audit(Only(Box::new(AuditCommand::Record(events))));
-                let command = self.consensus.attributed(&scope, command);
-                while self.consensus.propose(command.clone()).await.is_err() {
-                    self.host.sleep(BATCH_INTERVAL).await;
+                if is_last {
+                    return;
                 }
             }
         }

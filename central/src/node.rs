@@ -167,8 +167,8 @@ pub struct CentralNode {
     usage: UsageService,
     /// The task that writes the usage store.
     usage_writer: AbortOnDrop<()>,
-    /// Stops the trace exporter.
-    trace_stopper: StopHandle,
+    /// Stops the tasks that outlive the drain.
+    background: StopHandle,
     /// Starts the drain.
     stopper: Arc<StopHandle>,
 }
@@ -223,7 +223,7 @@ impl CentralNode {
             Box::pin(Consensus::start(host, options, &endpoint, central_core::ReplicatedState::default()))
                 .await?;
         let metrics = Arc::<NodeMetrics>::default();
-        let (trace_stopper, until) = StopHandle::new();
+        let (background, until) = StopHandle::new();
         let tracer = tracer(host, &config, &credentials.identity(), &metrics, until).await?;
         let serving = egress_options(&credentials, host).await?.with_queues(host, |name| metrics.queue(name));
         let serving = egress::EgressOptions { tracer, keys: metrics.keys(), link: metrics.link(), ..serving };
@@ -256,7 +256,7 @@ impl CentralNode {
             metrics,
             usage,
             usage_writer,
-            trace_stopper,
+            background,
             stopper: Arc::new(StopHandle::new().0),
         })
     }

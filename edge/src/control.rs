@@ -23,7 +23,7 @@ use futures_util::stream::{self, BoxStream, FuturesUnordered};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, PeerLinks};
 use prometheus_client::metrics::gauge::Gauge;
-use runtime::{Host, StateFiles, StopToken};
+use runtime::{Host, StopToken};
 use settings::HostPort;
 use wire::control::NodeAddr;
 
@@ -163,12 +163,12 @@ impl ControlClient {
         Self { host: host.clone(), links, options, session }
     }
 
-    /// Saves from now on what [`ControlClient::open`] restores.
-    pub(crate) fn start_saving(&self, files: &StateFiles) {
+    /// Saves until `stop` what [`ControlClient::open`] restores.
+    pub(crate) fn start_saving(&self, stop: &StopToken) {
         let data = &self.options.data;
-        level::start_saving(&self.host, files, data, self.session.level_raised());
-        self.links.endpoint().directory().start_saving(&self.host, files, data);
-        persist::start_saving(&self.host, files, &snapshot_path(data), self.session.snapshots());
+        level::start_saving(&self.host, data, self.session.level_raised(), stop);
+        self.links.endpoint().directory().start_saving(&self.host, data, stop);
+        persist::start_saving(&self.host, &snapshot_path(data), self.session.snapshots(), stop);
     }
 
     /// Maintains a session until `stop`, then leaves gracefully. All calls should have settled by then.

@@ -31,7 +31,7 @@ use base::{Epoch, Role};
 use egress::{Egress, EgressOptions, InProcessRelay, MemoryBudget};
 use futures_util::future::BoxFuture;
 use mesh::{MeshEndpoint, NodeCredentials, NodeIdentity};
-use runtime::{Host, JoinError, StateFiles, StopHandle, StopToken, Task};
+use runtime::{Host, JoinError, StopHandle, StopToken, Task};
 use telemetry::metrics::EdgeMetrics;
 use tokio::sync::{oneshot, watch};
 use wire::credentials::CredentialSet;
@@ -182,8 +182,7 @@ impl BoundEdge {
         tracing::info!("the edge drains: it refuses new requests and finishes those in progress");
         draining.stop();
         running.drain().await;
-        background.stop();
-        ended.and(running.shut_down().await)
+        ended.and(running.shut_down(&background).await)
     }
 
     /// Starts to serve. `drain` ends the intake of calls, and `background` the tasks that outlive the last call.
@@ -220,8 +219,7 @@ impl BoundEdge {
         let token_counter = TokenCounter::new();
         let link =
             ControlClient::open(&host, links.clone(), options, &snapshots, &budgets, &token_counter).await;
-        let files = StateFiles::new(&host);
-        link.start_saving(&files);
+        link.start_saving(background);
         let node = NodeContext {
             host: host.clone(),
             name: identity.node,
@@ -246,14 +244,11 @@ impl BoundEdge {
         let view = edge.router.view.clone();
         let objects = Arc::new(StoredObjects::new(&edge, &config));
         let acme = Arc::new(AcmeResponder::new(listeners.opener().acme.clone()));
-        let dns = dns::DnsTask::new(&edge, &config, bound.ip(), listeners.opener(), &acme, &files);
-        start_background_tasks(&edge, &objects, &config, &view, &files, background).await;
-        acme.start(&edge, credentials.clone(), &files, &config.data, background.clone()).await;
-        let secrets =
-            credentials::start(&edge, credentials.clone(), &files, &config.data, background.clone()).await;
-        start_watchers(&edge, credentials, &secrets, view, acme, background);
+        let dns = dns::DnsTask::new(&edge, &config, bound.ip(), listeners.opener(), &acme);
+        start_background_tasks(&edge, &objects, &config, &view, background).await;
+        let secrets = start_watchers(&edge, credentials, &config, view, acme, background).await;
         drop(host.spawn("dns", dns.run(geo, background.clone())));
-        placement::start(&edge, &config, secrets.held.subscribe()).await.map_err(NodeError::Placement)?;
+        placement::start(&edge, &config, secrets.subscribe()).await.map_err(NodeError::Placement)?;
         drop(host.spawn("transfers", transfers::run(Arc::clone(&edge), background.clone())));
         let serving = PeerServer::new(&edge, &objects, &calls);
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving.clone())));
@@ -265,9 +260,8 @@ impl BoundEdge {
             host,
             edge,
             objects,
-            secrets: secrets.held,
+            secrets,
             endpoint,
-            files,
             calls,
             drain_timeout: config.drain,
             listening: Some(listening),
@@ -303,7 +297,6 @@ async fn start_background_tasks(
     objects: &Arc<StoredObjects>,
     config: &Config,
     view: &LinkView,
-    files: &StateFiles,
     background: &StopToken,
 ) {
     let host = &edge.host;
@@ -321,8 +314,7 @@ async fn start_background_tasks(
         draining: edge.node.draining.clone(),
         coordinates: regions::dns_coordinates(config),
     };
-    regions::start(local, Arc::clone(edge.dispatcher.regions()), files, &config.data, background.clone())
-        .await;
+    regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));
     drop(host.spawn("resumption", crate::api::responses::resume::watch(Arc::clone(edge))));
     erasure::start(edge, objects, &config.data, background.clone());
@@ -339,18 +331,21 @@ async fn start_background_tasks(
     ));
 }
 
-/// Starts the tasks that keep the node's certificate, links and upstreams up to date.
-fn start_watchers(
+/// Starts the tasks that keep certificates, credentials, links and upstreams up to date. Returns the upstreams'
+/// credentials.
+async fn start_watchers(
     edge: &Arc<Edge>,
     credentials: NodeCredentials,
-    secrets: &CredentialSubscriber,
+    config: &Config,
     view: LinkView,
     acme: Arc<AcmeResponder>,
     background: &StopToken,
-) {
+) -> watch::Sender<Arc<CredentialSet>> {
     let host = &edge.host;
     let egress = edge.dispatcher.egress();
     let links = edge.dispatcher.mesh().clone();
+    acme.start(edge, credentials.clone(), &config.data, background.clone()).await;
+    let secrets = credentials::start(edge, credentials.clone(), &config.data, background.clone()).await;
     let stop = background.clone();
     drop(host.spawn("credentials", async move { credentials.watch(stop).await }));
     drop(
@@ -368,6 +363,7 @@ fn start_watchers(
         apply_snapshots(Arc::clone(edge), egress.clone(), secrets.held.subscribe(), background.clone());
     drop(host.spawn("apply", applying));
     drop(host.spawn("warm", warm_up(Arc::clone(edge), secrets.clone(), view, acme, background.clone())));
+    secrets.held
 }
 
 /// Reads the tokenizers that models name, from files in `dir`.
@@ -502,7 +498,6 @@ pub struct RunningEdge {
     objects: Arc<StoredObjects>,
     secrets: watch::Sender<Arc<CredentialSet>>,
     endpoint: MeshEndpoint,
-    files: StateFiles,
     calls: WaitGroup,
     drain_timeout: Duration,
     listening: Option<Task<()>>,
@@ -559,9 +554,10 @@ impl RunningEdge {
         self.endpoint.close("dies").await;
     }
 
-    /// Sends central the final report and returns unused credit, then closes the journal, the spool, the mesh
-    /// endpoint and the state files.
-    async fn shut_down(mut self) -> Result<(), NodeError> {
+    /// Stops the `background` tasks, sends central the final report and returns unused credit, then closes the journal,
+    /// the spool and the mesh endpoint.
+    async fn shut_down(mut self, background: &StopHandle) -> Result<(), NodeError> {
+        background.stop();
         self.leaving.stop();
         self.edge.admission.limit_queue.shared_limits().save_daily_usage().await;
         let left = match ended(&mut self.control).await {
@@ -571,6 +567,8 @@ impl RunningEdge {
             }
             other => other,
         };
+        // The journal's lock keeps the next process out of the data directory until the last writes have ended.
+        background.finish(&self.host).await;
         self.closing.stop();
         let closed = match ended(&mut self.budget_writer).await {
             Err(NodeError::Storage(error)) => {
@@ -583,7 +581,6 @@ impl RunningEdge {
             other => other,
         };
         self.endpoint.close("the node leaves").await;
-        self.files.close().await;
         left.and(closed)
     }
 }

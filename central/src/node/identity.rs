@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::Stamp;
 use mesh::MeshEndpoint;
-use runtime::{AbortOnDrop, Host, StateFiles};
+use runtime::{AbortOnDrop, Host};
 use settings::HostPort;
 use tokio::sync::watch;
 
@@ -30,15 +30,11 @@ pub(super) fn start(
     let listed = config.members.iter().find(|member| member.id == config.id).map(|member| &member.host);
     let own = config.mesh.advertise.as_ref().or(listed).map(HostPort::pair);
     let host = &issuer.host;
-    let data = config.data.clone();
     let metrics = Arc::clone(metrics);
     let signer = issuer.clone();
     let upkeep = async move {
         let credentials = signer.endpoint.credentials();
         let directory = signer.endpoint.directory();
-        // A shutdown need not wait for the file, because the Raft log has the same directory.
-        let files = StateFiles::new(&signer.host);
-        directory.start_saving(&signer.host, &files, &data);
         let renew = || async { signer.renew(&credentials.certificate()).await };
         let mut changes = published.clone();
         let manage_members = async {

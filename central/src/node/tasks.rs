@@ -38,17 +38,16 @@ pub(super) struct NodeTasks {
     admin: Task<Result<(), rustls::Error>>,
     calls: RelayedCalls,
     level: watch::Receiver<u16>,
-    /// Traces are exported until the last relayed call has ended.
-    trace_stopper: StopHandle,
+    /// Stops the writers of traces, audit events and the directory, after the last request.
+    background: StopHandle,
     _others: Vec<AbortOnDrop<()>>,
 }
 
 impl NodeTasks {
     /// Starts all tasks. Most end at `stop`, the rest when this is dropped.
     pub(super) fn start(node: CentralNode, stop: &StopToken) -> Self {
-        let CentralNode {
-            host, endpoint, credentials, consensus, relay, metrics, usage, trace_stopper, ..
-        } = node;
+        let CentralNode { host, endpoint, credentials, consensus, relay, metrics, usage, background, .. } =
+            node;
         let links = PeerLinks::new(endpoint.clone());
         let sessions = EdgeSessions::new(&host, &consensus, &usage, stop.clone());
         let allowed_hosts = Arc::new(node.config.allowed_hosts.clone());
@@ -72,6 +71,8 @@ impl NodeTasks {
         let calls = RelayedCalls::default();
         let issuer = NodeIssuer::new(&host, &consensus, &endpoint, node.keys.clone());
         let identity_tasks = identity::start(&issuer, &node.config, &metrics, published.clone());
+        let drained = background.subscribe();
+        endpoint.directory().start_saving(&host, &node.config.data, &drained);
         let acceptor = MeshAcceptor {
             host: host.clone(),
             endpoint,
@@ -125,6 +126,7 @@ impl NodeTasks {
         others.extend(services::start(&admin_state, node.acme, export_status, stop));
         others.extend(start_services(&admin_state, issuer, &node.config, stop));
         others.extend(identity_tasks);
+        others.extend(admin_state.audit.tasks(node.config.audit_retention, metrics.audit(), &drained));
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped };
         others.extend(start_reporting(&host, node.probes, metrics, sources, stop));
@@ -134,7 +136,7 @@ impl NodeTasks {
         others.push(host.spawn("credentials", async move { rotating.watch(until).await }).abort_on_drop());
         let serving =
             serve(admin_state, (node.admin, node.admin_certificate), node.console, credentials, closed);
-        Self { admin: host.spawn("admin", serving), calls, level, trace_stopper, _others: others }
+        Self { admin: host.spawn("admin", serving), calls, level, background, _others: others }
     }
 
     /// Waits until the mesh uses a level above `newest`, the highest that this build supports.
@@ -148,9 +150,9 @@ impl NodeTasks {
         format!("the mesh uses level {level}, this build knows up to {newest}; upgrade it")
     }
 
-    /// Waits up to `timeout` for the admin requests and relayed calls in progress.
+    /// Waits up to `timeout` for the admin requests and relayed calls in progress, and then for the last writes.
     pub(super) async fn drain(self, host: &Host, timeout: Duration) {
-        let Self { admin, calls, level: _, trace_stopper, _others: others } = self;
+        let Self { admin, calls, level: _, background, _others: others } = self;
         let drained = async {
             if let Ok(Err(error)) = admin.await {
                 tracing::error!(%error, "the admin API server failed");
@@ -160,7 +162,9 @@ impl NodeTasks {
         if host.timeout(timeout, drained).await.is_err() {
             tracing::warn!(calls = calls.count(), "calls were still in progress when the node stopped");
         }
-        drop((others, trace_stopper));
+        // Committing the last audit events needs the other tasks.
+        background.finish(host).await;
+        drop(others);
     }
 }
 
@@ -238,7 +242,6 @@ fn start_services(
     tasks.extend(start_upstream_tasks(admin, config));
     tasks.extend(admin.usage.tasks(consensus, &overview.links));
     tasks.extend(admin.usage.clickhouse().into_iter().flat_map(|store| store.tasks(&admin.usage, consensus)));
-    tasks.extend(admin.audit.tasks(config.audit_retention, admin.metrics.audit()));
     tasks
 }
 

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use runtime::{Host, StateFiles};
+use runtime::{Host, StopToken};
 use tokio::sync::Notify;
 
 fn path(data: &Path) -> PathBuf {
@@ -26,11 +26,11 @@ pub(super) async fn restore(host: &Host, data: &Path) {
 }
 
 /// Saves the level in force each time `raised` is notified.
-pub(super) fn start_saving(host: &Host, files: &StateFiles, data: &Path, raised: Arc<Notify>) {
-    let (own, data) = (host.clone(), data.to_owned());
+pub(super) fn start_saving(host: &Host, data: &Path, raised: Arc<Notify>, stop: &StopToken) {
     let changed = async move || raised.notified().await;
-    let writer = files.writer("the format level", changed, async move || write(&own, &data).await);
-    drop(host.spawn("level-file", writer));
+    let (own, dir) = (host.clone(), data.to_owned());
+    let save = async move || write(&own, &dir).await;
+    drop(host.spawn("level-file", runtime::keep_saved(host, &path(data), stop, changed, save)));
 }
 
 async fn write(host: &Host, data: &Path) -> std::io::Result<()> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use base::level::FIRST_LEVEL;
 use base::{Epoch, Stamp, WallMs};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use runtime::{Host, StateFiles};
+use runtime::{Host, StopToken};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, CatalogObject, Change};
 use wire::codec;
@@ -97,14 +97,14 @@ fn parse_snapshot(bytes: &[u8]) -> Option<SavedSnapshot> {
 }
 
 /// Saves each new snapshot.
-pub(super) fn start_saving(host: &Host, files: &StateFiles, path: &Path, snapshots: &SnapshotStore) {
+pub(super) fn start_saving(host: &Host, path: &Path, snapshots: &SnapshotStore, stop: &StopToken) {
     let (timer, mut changes) = (host.clone(), snapshots.watch());
     let changed_or_due =
         async move || timer.timeout(REFRESH_INTERVAL, changes.next()).await.unwrap_or_default();
-    let (own, path, snapshots) = (host.clone(), path.to_owned(), snapshots.clone());
+    let (own, file, snapshots) = (host.clone(), path.to_owned(), snapshots.clone());
     let mut appender = None;
-    let save = async move || write(&own, &path, &snapshots, &mut appender).await;
-    drop(host.spawn("snapshot-file", files.writer("the snapshot", changed_or_due, save)));
+    let save = async move || write(&own, &file, &snapshots, &mut appender).await;
+    drop(host.spawn("snapshot-file", runtime::keep_saved(host, path, stop, changed_or_due, save)));
 }
 
 async fn write(

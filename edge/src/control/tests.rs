@@ -313,10 +313,10 @@ impl Edge {
     }
 
     async fn save(&self, data: &Path) {
-        let files = runtime::StateFiles::new(&self.host);
-        persist::start_saving(&self.host, &files, &data.join("snapshot"), self.session.snapshots());
+        let (stopper, stop) = StopHandle::new();
+        persist::start_saving(&self.host, &data.join("snapshot"), self.session.snapshots(), &stop);
         self.session.snapshots().install_nodes(Vec::new());
-        files.close().await;
+        stopper.finish(&self.host).await;
     }
 
     /// Ends the process with its calls still in flight.

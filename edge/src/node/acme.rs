@@ -11,7 +11,7 @@ use std::time::Duration;
 use base::{Feature, Mono, Name, Only, Role};
 use geodns::LiveZone;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
-use runtime::{AbortOnDrop, Host, Lock, StateFiles, StopToken};
+use runtime::{AbortOnDrop, Host, Lock, StopToken};
 use telemetry::metrics::AcmeMetrics;
 use tokio::sync::watch;
 use wire::acme::{AcmeAck, AcmeSubscription, AcmeUpdate, ChallengeResponse, ListenerKeyPair};
@@ -100,7 +100,6 @@ impl AcmeResponder {
         self: &Arc<Self>,
         edge: &Edge,
         node: NodeCredentials,
-        files: &StateFiles,
         data: &Path,
         stop: StopToken,
     ) {
@@ -108,7 +107,7 @@ impl AcmeResponder {
         if !self.listeners.names().is_empty() {
             self.offer(file.load().await);
         }
-        file.start_saving(files, "the listeners' certificates", self.certificates.subscribe());
+        file.start_saving(self.certificates.subscribe(), &stop);
         let host = edge.host.clone();
         let links = edge.dispatcher.mesh().clone();
         let snapshots = edge.snapshots.clone();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use base::{Feature, Name, Only, Role};
 use egress::Egress;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
-use runtime::{AbortOnDrop, Host, StateFiles, StopToken};
+use runtime::{AbortOnDrop, Host, StopToken};
 use tokio::sync::watch;
 use wire::control::StreamPurpose;
 use wire::credentials::{CredentialSet, UpstreamId};
@@ -41,7 +41,6 @@ impl SealedContent for CredentialSet {
 pub(super) async fn start(
     edge: &Edge,
     node: NodeCredentials,
-    files: &StateFiles,
     data: &Path,
     stop: StopToken,
 ) -> CredentialSubscriber {
@@ -54,7 +53,7 @@ pub(super) async fn start(
         has_set: Arc::new(AtomicBool::new(!stored.upstreams.is_empty())),
         held: watch::Sender::new(Arc::new(stored)),
     };
-    file.start_saving(files, "the upstreams' credentials", subscriber.held.subscribe());
+    file.start_saving(subscriber.held.subscribe(), &stop);
     drop(edge.host.spawn("upstream-credentials", subscriber.clone().run(edge.snapshots.clone(), stop)));
     subscriber
 }

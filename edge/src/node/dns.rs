@@ -15,7 +15,7 @@ use std::time::Duration;
 use base::{RegionName, Role, Since};
 use geodns::{GeoService, GeoSources, GeoStartError};
 use mesh::FrameSender;
-use runtime::{Host, StateFiles, StopHandle, StopToken};
+use runtime::{Host, StopHandle, StopToken};
 use wire::catalog::dns::ManagedZone;
 use wire::dns::{Announcement, DnsProblem, DnsReport};
 use wire::frame::FrameKind;
@@ -54,9 +54,6 @@ pub(super) struct DnsTask {
     https: OpenPort<Vec<StopHandle>>,
     /// The name server of the managed zone.
     dns: OpenPort<NameServer>,
-    /// The edges of the managed zone, once it was served.
-    known: Option<KnownEdges>,
-    files: StateFiles,
     database: DatabaseCache,
 }
 
@@ -68,7 +65,6 @@ impl DnsTask {
         mesh_address: IpAddr,
         opener: &ListenerOpener,
         acme: &Arc<AcmeResponder>,
-        files: &StateFiles,
     ) -> Self {
         acme.set_managed(zone_object(edge).as_ref().filter(|_| config.managed_dns).map(|zone| &zone.name));
         Self {
@@ -79,8 +75,6 @@ impl DnsTask {
             mesh_address,
             https: OpenPort::new("HTTPS"),
             dns: OpenPort::new("DNS"),
-            known: None,
-            files: files.clone(),
             database: DatabaseCache::new(&config.data),
         }
     }
@@ -89,19 +83,19 @@ impl DnsTask {
     pub(super) async fn run(mut self, service: Option<GeoService>, stop: StopToken) {
         let edge = Arc::clone(&self.edge);
         let mut changes = edge.snapshots.watch();
+        let known = KnownEdges::open(&edge.host, &self.config.data, &stop).await;
         let mut of_file = None;
         if let Some(service) = service {
             if service.zone().is_some() {
                 self.acme.set_zone(service.zone());
-                let known = KnownEdges::open(&edge.host, &self.files, &self.config.data).await;
-                of_file = NameServer::start(&edge, service, known);
+                of_file = NameServer::start(&edge, service, known.clone());
             } else {
                 drop(edge.host.spawn("geo", service.run(edge.node.metrics.geo.clone(), stop.clone())));
             }
         }
         loop {
             let object = zone_object(&edge);
-            let mut report = Box::pin(self.update(object.as_ref())).await;
+            let mut report = Box::pin(self.update(object.as_ref(), &known)).await;
             if let Some((server, file)) = of_file.as_mut().zip(self.config.dns.as_ref()) {
                 server.update(&mut report, |edges| Some(extend_zone(file, edges)));
             }
@@ -115,14 +109,18 @@ impl DnsTask {
         }
     }
 
-    async fn update(&mut self, object: Option<&ManagedZone>) -> DnsReport {
+    async fn update(&mut self, object: Option<&ManagedZone>, known: &KnownEdges) -> DnsReport {
         let mut announcement = self.announcement();
         let managed = object.filter(|_| self.config.managed_dns);
         self.acme.set_managed(managed.map(|zone| &zone.name));
         self.update_https(managed, announcement).await;
         announcement.serves_https = object.is_some_and(|zone| self.serves_https(zone));
         let served = managed.filter(|_| self.config.dns.is_none());
-        self.update_dns(served, announcement).await;
+        self.update_dns(served, announcement, known).await;
+        // Announcements become outdated while no zone is served, and would give a later zone wrong NS records.
+        if served.is_none() && self.config.dns.is_none() {
+            known.clear();
+        }
         announcement.serves_dns = self.dns.open.is_some();
 
         let is_reopening = served.is_some() && self.dns.open.is_none() && self.dns.problem.is_none();
@@ -172,38 +170,35 @@ impl DnsTask {
         }
     }
 
-    async fn update_dns(&mut self, zone: Option<&ManagedZone>, announcement: Announcement) {
+    async fn update_dns(
+        &mut self,
+        zone: Option<&ManagedZone>,
+        announcement: Announcement,
+        known: &KnownEdges,
+    ) {
         let wanted = zone.map(|zone| PublicPort::new(announcement, zone.dns_port, &zone.domain));
         let was_open = self.dns.open.is_some();
         let due = self.dns.due(wanted, self.edge.host.now());
         if was_open && self.dns.open.is_none() {
             self.acme.set_zone(None);
         }
-        // Announcements become outdated while no zone is served, and would give a later zone wrong NS records.
-        if let Some(known) = self.known.as_ref().filter(|_known| zone.is_none()) {
-            known.clear();
-        }
         if let Some((port, zone)) = due.zip(zone) {
-            let opened = self.open_dns(&port, zone, Announcement { serves_dns: true, ..announcement }).await;
+            let opened =
+                self.open_dns(&port, zone, Announcement { serves_dns: true, ..announcement }, known).await;
             self.dns.finish(opened);
         }
     }
 
     async fn open_dns(
-        &mut self,
+        &self,
         port: &PublicPort,
         zone: &ManagedZone,
         own: Announcement,
+        known: &KnownEdges,
     ) -> std::io::Result<NameServer> {
         let edge = &self.edge;
         let invalid = || std::io::Error::other("the domain is invalid");
         let listen = port.local_addresses(&edge.host).await?;
-        let known = match &self.known {
-            Some(known) => known.clone(),
-            None => {
-                self.known.insert(KnownEdges::open(&edge.host, &self.files, &self.config.data).await).clone()
-            }
-        };
         let mut config = managed_zone(zone, &known.with_own(edge, own)).ok_or_else(invalid)?;
         config.listen = listen;
         let mut databases = self.config.geo.clone().unwrap_or_default();
@@ -214,7 +209,7 @@ impl DnsTask {
             GeoStartError::File(cause) => std::io::Error::other(cause),
         })?;
         self.acme.set_zone(service.zone());
-        NameServer::start(edge, service, known).ok_or_else(invalid)
+        NameServer::start(edge, service, known.clone()).ok_or_else(invalid)
     }
 
     /// Whether the file has a listener with the zone's port and certificate.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mesh::NodeCredentials;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use runtime::{Host, StateFiles};
+use runtime::{Host, StopToken};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -69,13 +69,8 @@ impl<T: SealedContent> SealedFile<T> {
     }
 
     /// Keeps the file equal to `held`, under the node's present key.
-    pub(super) fn start_saving(
-        mut self,
-        files: &StateFiles,
-        contents: &'static str,
-        held: watch::Receiver<Arc<T>>,
-    ) {
-        let (host, timer) = (self.host.clone(), self.host.clone());
+    pub(super) fn start_saving(mut self, held: watch::Receiver<Arc<T>>, stop: &StopToken) {
+        let (host, timer, path) = (self.host.clone(), self.host.clone(), self.path.clone());
         let mut changes = held.clone();
         changes.mark_changed();
         let changed_or_due = async move || {
@@ -91,7 +86,7 @@ impl<T: SealedContent> SealedFile<T> {
             let set = Arc::clone(&held.borrow());
             self.save(&set).await
         };
-        drop(host.spawn("sealed-file", files.writer(contents, changed_or_due, save)));
+        drop(host.spawn("sealed-file", runtime::keep_saved(&host, &path, stop, changed_or_due, save)));
     }
 
     /// Writes `set`, unless the file already holds it under the node's present key.

@@ -75,7 +75,7 @@ impl CallReporter {
         Self {
             node: Arc::clone(node),
             metrics: CallMetrics::new(node.metrics.clone()),
-            access_log: CallRecorder::start(host, record.sink.clone(), dropped.clone(), stop.clone()),
+            access_log: CallRecorder::start(host, record.sink.clone(), dropped.clone(), stop),
             sampling: RecordSampler::new(record.sampling),
             failures: FailureLog::start(host, failures, record.failure_bytes, dropped.clone(), stop.clone()),
             recent: RecentRequests::new(record.recent, host.wall()),

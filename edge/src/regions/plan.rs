@@ -1,13 +1,13 @@
 //! Receives central's routing plan. Every central node sends it and the newest wins. It is saved on disk for a start
 //! without central.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name, WallMs};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerLinks};
-use runtime::StateFiles;
+use runtime::StopToken;
 use steering::PlanState;
 use wire::control::StreamPurpose;
 use wire::frame::FrameKind;
@@ -123,12 +123,12 @@ impl RegionSteering {
     }
 
     /// Saves each new plan.
-    pub(super) fn start_saving(self: &Arc<Self>, files: &StateFiles, path: PathBuf) {
-        let (regions, mut updates) = (Arc::clone(self), self.plan.subscribe());
+    pub(super) fn start_saving(self: &Arc<Self>, path: &Path, stop: &StopToken) {
+        let (regions, file, mut updates) = (Arc::clone(self), path.to_owned(), self.plan.subscribe());
         // The writer holds the sender, so the channel stays open.
         let changed = async move || updates.changed().await.unwrap_or_default();
-        let writer = files.writer("the plan", changed, async move || regions.save(&path).await);
-        drop(self.host.spawn("plan-file", writer));
+        let save = async move || regions.save(&file).await;
+        drop(self.host.spawn("plan-file", runtime::keep_saved(&self.host, path, stop, changed, save)));
     }
 
     /// Saves the plan with its creation time on this machine's clock.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base::{Feature, ModelName, Mono, Name, RegionName, Role, Stamp};
 use egress::{Egress, PoolLoad};
-use runtime::{AbortOnDrop, Host, StateFiles, StopToken};
+use runtime::{AbortOnDrop, Host, StopToken};
 use upstream::{BreakerOutcome, RegionalSpeeds};
 use wire::catalog::Coordinates;
 use wire::control::NodeAddr;
@@ -64,17 +64,11 @@ pub(crate) fn dns_coordinates(config: &Config) -> BTreeMap<RegionName, Coordinat
 }
 
 /// Restores the plan in `data` and keeps the view of regions up to date until `stop`.
-pub(crate) async fn start(
-    edge: LocalEdge,
-    regions: Arc<RegionSteering>,
-    files: &StateFiles,
-    data: &Path,
-    stop: StopToken,
-) {
+pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &Path, stop: StopToken) {
     let host = edge.host.clone();
     let path = data.join("plan");
     regions.restore(&path).await;
-    regions.start_saving(files, path);
+    regions.start_saving(&path, &stop);
     let mut ticker = RegionTicker {
         edge,
         regions,

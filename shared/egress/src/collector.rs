@@ -73,7 +73,7 @@ pub async fn start_tracer(
     let region = node.region.as_str();
     let more = variables::resource(host.environment());
     let resource = node_resource(service, env!("CARGO_PKG_VERSION"), name, region, more);
-    Ok(Tracer::otlp(host, transport, target.url, &resource, metrics, stop))
+    Ok(Tracer::otlp(host, transport, target.url, &resource, metrics, &stop))
 }
 
 /// Reads the files that `target` names, and returns the transport to its collector.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base::{Name, Role, Stamp, WallMs};
-use runtime::{Disk, Host, Lock, StateFiles};
+use runtime::{Disk, Host, Lock, StopToken};
 use tokio::sync::Notify;
 use wire::codec;
 use wire::identity::{NodeDirectory, Revocation};
@@ -156,15 +156,12 @@ impl PeerDirectory {
     }
 
     /// Saves the directory in `data` after each change. Nothing is written while it has always been empty.
-    pub fn start_saving(&self, host: &Host, files: &StateFiles, data: &Path) {
-        let changed = Arc::clone(&self.changed);
+    pub fn start_saving(&self, host: &Host, data: &Path, stop: &StopToken) {
+        let changes = Arc::clone(&self.changed);
+        let changed = async move || changes.notified().await;
         let (directory, disk, path) = (self.clone(), Arc::clone(host.disk()), data.join(FILE));
-        let writer = files.writer(
-            "the revocations and addresses of nodes",
-            async move || changed.notified().await,
-            async move || directory.save(disk.as_ref(), &path).await,
-        );
-        drop(host.spawn("directory-file", writer));
+        let save = async move || directory.save(disk.as_ref(), &path).await;
+        drop(host.spawn("directory-file", runtime::keep_saved(host, &data.join(FILE), stop, changed, save)));
     }
 
     async fn save(&self, disk: &dyn Disk, path: &Path) -> io::Result<()> {

@@ -265,7 +265,7 @@ pub struct CallRecorder {
 impl CallRecorder {
     /// Starts a recorder that writes to `sink` until `stop`, and then flushes its queue.
     #[must_use]
-    pub fn start(host: &Host, sink: RecordSink, dropped: Counter, stop: StopToken) -> Self {
+    pub fn start(host: &Host, sink: RecordSink, dropped: Counter, stop: &StopToken) -> Self {
         if sink == RecordSink::Off {
             return Self { queue: None, dropped };
         }
@@ -278,7 +278,7 @@ impl CallRecorder {
             failing: false,
             dropped: dropped.clone(),
         };
-        drop(host.spawn("records", writer.run(Arc::clone(&queue), stop)));
+        drop(host.spawn("records", stop.track(writer.run(Arc::clone(&queue), stop.clone()))));
         Self { queue: Some(queue), dropped }
     }
 
@@ -441,21 +441,10 @@ mod tests {
         let host = Host::real();
         let (stopper, stop) = StopHandle::new();
         let sink = RecordSink::Directory { path: dir.path().to_owned(), keep: 2 };
-        let queue = Arc::<LineQueue>::default();
-        let writer = RecordWriter {
-            host: host.clone(),
-            sink,
-            file: None,
-            next: 0,
-            failing: false,
-            dropped: Counter::default(),
-        };
-        let task = host.spawn("records", writer.run(Arc::clone(&queue), stop));
-        let recorder = CallRecorder { queue: Some(queue), dropped: Counter::default() };
+        let recorder = CallRecorder::start(&host, sink, Counter::default(), &stop);
         recorder.record(&record());
         recorder.record(&record());
-        stopper.stop();
-        task.await.unwrap();
+        stopper.finish(&host).await;
         let text = host.disk().read(&dir.path().join("calls-0.jsonl")).await.unwrap();
         let lines: Vec<serde_json::Value> = text
             .split(|b| *b == b'\n')

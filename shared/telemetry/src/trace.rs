@@ -160,12 +160,12 @@ impl Tracer {
         url: String,
         node: &Resource,
         metrics: TraceMetrics,
-        stop: StopToken,
+        stop: &StopToken,
     ) -> Self {
         let (tracer, spans) = Self::queue(metrics.clone());
-        let exporter = export::SpanExporter::new(host, transport, url, metrics);
+        let exporter = export::SpanExporter::new(host, transport, url, metrics, stop.clone());
         let encoder = encode::SpanEncoder::new(node, host.now(), host.wall());
-        drop(host.spawn("traces", exporter.run(encoder, spans, stop)));
+        drop(host.spawn("traces", stop.track(exporter.run(encoder, spans))));
         tracer
     }
 

@@ -1,4 +1,4 @@
-//! Tests that an edge with a slow disk saves what it last received before it exits gracefully.
+//! Tests that a node that stops gracefully first writes what it had queued.
 
 #![cfg(test)]
 
@@ -39,7 +39,7 @@ async fn restart_after_a_rotation(world: World) {
     until(&world, "the first key", async || status(1).await == Some(200)).await;
 
     // The last change arrives while the one before it is being written.
-    edge.disk_faults(|disk| disk.sync_jitter = SECOND);
+    edge.disk_faults(|disk| disk.sync_jitter = 500 * MS);
     mesh.apply(CENTRAL, &catalog(2, "sk-mistyped")).await.unwrap();
     mesh.apply(CENTRAL, &catalog(3, PROVIDER_KEY)).await.unwrap();
     world.sleep(20 * MS).await;
@@ -52,6 +52,29 @@ async fn restart_after_a_rotation(world: World) {
     mesh.start(EDGE);
     until(&world, "a response", async || status(1).await.is_some()).await;
     assert_eq!([status(1).await, status(2).await, status(3).await], [401, 401, 200].map(Some));
+}
+
+#[test]
+fn a_backup_that_was_downloaded_just_before_a_graceful_stop_is_in_the_audit_log() {
+    for centrals in [vec!["eu"], vec!["eu", "us", "ap"]] {
+        run(&EngineOptions::seed(1), move |world| stop_after_a_download(world, centrals)).unwrap();
+    }
+}
+
+async fn stop_after_a_download(world: World, centrals: Vec<&'static str>) {
+    world.default_link(Link { delay: MS, ..Link::default() });
+    let mesh = Deployment::new(&world, &MeshLayout { centrals, ..MeshLayout::default() }).await.unwrap();
+    let operator = mesh.operator();
+    mesh.apply(CENTRAL, "tenants: [{name: acme}]").await.unwrap();
+    until(&world, "the audit log", async || operator.audit_export(CENTRAL).await.is_ok()).await;
+
+    operator.backup(CENTRAL).await.unwrap();
+    mesh.stop(CENTRAL);
+    until(&world, "the exit", async || mesh.has_exited(CENTRAL)).await;
+    mesh.start(CENTRAL);
+    mesh.apply(CENTRAL, "tenants: [{name: later}]").await.unwrap();
+    let export = operator.audit_export(CENTRAL).await.unwrap();
+    assert_eq!(export.matches("GET /v1/backup").count(), 1, "{export}");
 }
 
 async fn until(world: &World, what: &str, is_done: impl AsyncFn() -> bool) {

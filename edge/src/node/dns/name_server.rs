@@ -9,7 +9,7 @@ use base::{Mono, Name, RegionName, Role};
 use geo::GeoPoint;
 use geodns::{GeoService, LiveZone};
 use mesh::{MeshConnection, MeshError};
-use runtime::{AbortOnDrop, Host, Lock, StateFiles, StopHandle};
+use runtime::{AbortOnDrop, Host, Lock, StopHandle, StopToken};
 use tokio::sync::watch;
 use wire::codec;
 use wire::control::StreamPurpose;
@@ -21,6 +21,9 @@ use zone::announced::AnnouncedEdges;
 use zone::config::DnsConfig;
 
 use crate::pipeline::services::Edge;
+
+/// Name of the saved announcements in the data directory.
+const FILE: &str = "dns-edges";
 
 /// An edge that central no longer lists is down, and not merely doubted, after this much silence.
 const UNLISTED_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,8 +40,8 @@ pub(super) struct KnownEdges {
 impl KnownEdges {
     /// Reads the file in `data`, and saves each change to it. Without a readable file, the edges' next reports fill the
     /// table.
-    pub(super) async fn open(host: &Host, files: &StateFiles, data: &Path) -> Self {
-        let (disk, path) = (Arc::clone(host.disk()), data.join("dns-edges"));
+    pub(super) async fn open(host: &Host, data: &Path, stop: &StopToken) -> Self {
+        let (disk, path) = (Arc::clone(host.disk()), data.join(FILE));
         let saved = disk.read(&path).await.ok().and_then(|bytes| codec::decode(&bytes).ok());
         let (edges, mut changes) = watch::channel::<AnnouncedEdges>(saved.unwrap_or_default());
         let known = Self { edges: edges.clone() };
@@ -48,7 +51,7 @@ impl KnownEdges {
             let bytes = codec::encode(&*edges.borrow()).map_err(std::io::Error::other)?;
             runtime::write_atomic(disk.as_ref(), &path, bytes.into()).await
         };
-        drop(host.spawn("dns-edges-file", files.writer("the edges of the DNS zone", changed, save)));
+        drop(host.spawn("dns-edges-file", runtime::keep_saved(host, &data.join(FILE), stop, changed, save)));
         known
     }
 

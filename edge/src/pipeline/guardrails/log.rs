@@ -97,7 +97,7 @@ impl ContentLogger {
             last_settings: BTreeMap::new(),
             is_failing: false,
         };
-        drop(host.spawn("content-log", writer.run(queue, stop.clone())));
+        drop(host.spawn("content-log", stop.track(writer.run(queue, stop.clone()))));
         let places = MemoryBudget::new(QUEUE_CAPACITY);
         let searches = Semaphore::new(CONCURRENT_SEARCHES);
         Self { host, snapshots, metrics, commands, places, searches }

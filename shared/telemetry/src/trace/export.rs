@@ -52,6 +52,7 @@ pub(super) struct SpanExporter {
     /// The collector's URL, for the log.
     url: String,
     metrics: TraceMetrics,
+    stop: StopToken,
     /// Whether the last export lost spans. Only the first loss in a row is logged.
     is_failing: AtomicBool,
 }
@@ -62,41 +63,44 @@ impl SpanExporter {
         transport: SpanTransport,
         url: String,
         metrics: TraceMetrics,
+        stop: StopToken,
     ) -> Arc<Self> {
-        Arc::new(Self { host: host.clone(), transport, url, metrics, is_failing: AtomicBool::new(false) })
+        Arc::new(Self {
+            host: host.clone(),
+            transport,
+            url,
+            metrics,
+            stop,
+            is_failing: AtomicBool::new(false),
+        })
     }
 
-    /// Exports until `stop`, and then the rest of the queue.
+    /// Exports until the stop, and then the rest of the queue without retries.
     pub(super) async fn run(
         self: Arc<Self>,
         mut encoder: SpanEncoder,
         mut spans: mpsc::Receiver<FinishedSpan>,
-        stop: StopToken,
     ) {
         let slots = Arc::new(Semaphore::new(MAX_EXPORTS));
         let mut batch = Vec::new();
         while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-            self.fill(&mut batch, &mut spans, &stop).await;
+            self.fill(&mut batch, &mut spans).await;
             if batch.is_empty() {
                 return;
             }
             let count = batch.len() as u64;
             let body = encoder.encode(mem::take(&mut batch), self.host.now(), self.host.wall());
             let exporter = Arc::clone(&self);
-            drop(self.host.spawn("trace-export", async move {
+            let export = async move {
                 exporter.export(body, count).await;
                 drop(slot);
-            }));
+            };
+            drop(self.host.spawn("trace-export", self.stop.track(export)));
         }
     }
 
     /// Collects the next batch. It stays empty only if the queue is empty after a stop, or has no senders.
-    async fn fill(
-        &self,
-        batch: &mut Vec<FinishedSpan>,
-        spans: &mut mpsc::Receiver<FinishedSpan>,
-        stop: &StopToken,
-    ) {
+    async fn fill(&self, batch: &mut Vec<FinishedSpan>, spans: &mut mpsc::Receiver<FinishedSpan>) {
         let mut due: Option<Mono> = None;
         while batch.len() < MAX_BATCH {
             let room = MAX_BATCH - batch.len();
@@ -109,7 +113,7 @@ impl SpanExporter {
                     }
                     due = due.or_else(|| Some(self.host.now() + BATCH_DELAY));
                 }
-                () = stop.requested() => return,
+                () = self.stop.requested() => return,
                 () = self.host.sleep_until(until), if due.is_some() => return,
             }
         }
@@ -145,7 +149,9 @@ impl SpanExporter {
                 },
             };
             let Some((asked, delay)) = error.retry_after.zip(delays.next()) else { return Err(error) };
-            self.host.sleep(asked.clamp(delay, MAX_RETRY_AFTER)).await;
+            if self.host.timeout(asked.clamp(delay, MAX_RETRY_AFTER), self.stop.requested()).await.is_ok() {
+                return Err(error);
+            }
         }
     }
 }
@@ -220,6 +226,19 @@ mod tests {
         assert!(setup.host.now().since(began) < BATCH_DELAY);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_shutdown_waits_for_a_slow_collector_and_retries_nothing() {
+        let busy = ExportError { reason: "503".to_owned(), retry_after: Some(Duration::ZERO) };
+        for (response, expected) in [(Ok(Bytes::new()), (3, 0)), (Err(busy), (0, 3))] {
+            let setup = ExportSetup::start(Duration::from_secs(1), move |_number| response.clone());
+            setup.finish(3);
+            setup.stopper.finish(&setup.host).await;
+            let TraceMetrics { exported, dropped, .. } = &setup.tracer.metrics;
+            assert_eq!((exported.get(), dropped.get()), expected);
+            assert_eq!(setup.received.load(Ordering::SeqCst), 3);
+        }
+    }
+
     struct ExportSetup {
         host: Host,
         tracer: Tracer,
@@ -251,7 +270,7 @@ mod tests {
             });
             let node = node_resource("s", "1", "n", "eu", Vec::new());
             let (stopper, stop) = StopHandle::new();
-            let tracer = Tracer::otlp(&host, transport, String::new(), &node, TraceMetrics::default(), stop);
+            let tracer = Tracer::otlp(&host, transport, String::new(), &node, TraceMetrics::default(), &stop);
             Self { host, tracer, stopper, received }
         }
 
