@@ -160,7 +160,7 @@ impl AuditLog {
                 if !events.is_empty() {
                     let command = Command::Audit(Only(Box::new(AuditCommand::Record(events))));
                     let command = self.consensus.attributed(&scope, command);
-                    while self.consensus.propose(command.clone()).await.is_err() && !stop.is_requested() {
+                    while self.consensus.propose(command.clone()).await.is_err() {
                         self.host.sleep(BATCH_INTERVAL).await;
                     }
                 }

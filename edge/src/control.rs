@@ -23,7 +23,7 @@ use futures_util::stream::{self, BoxStream, FuturesUnordered};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, PeerLinks};
 use prometheus_client::metrics::gauge::Gauge;
-use runtime::{Host, StopToken};
+use runtime::{Host, StopHandle, StopToken};
 use settings::HostPort;
 use wire::control::NodeAddr;
 
@@ -163,12 +163,14 @@ impl ControlClient {
         Self { host: host.clone(), links, options, session }
     }
 
-    /// Saves until `stop` what [`ControlClient::open`] restores.
-    pub(crate) fn start_saving(&self, stop: &StopToken) {
+    /// Saves what [`ControlClient::open`] restores, until the returned handle stops.
+    pub(crate) fn start_saving(&self) -> StopHandle {
+        let (saving, stop) = StopHandle::new();
         let data = &self.options.data;
-        level::start_saving(&self.host, data, self.session.level_raised(), stop);
-        self.links.endpoint().directory().start_saving(&self.host, data, stop);
-        persist::start_saving(&self.host, &snapshot_path(data), self.session.snapshots(), stop);
+        level::start_saving(&self.host, data, self.session.level_raised(), &stop);
+        self.links.endpoint().directory().start_saving(&self.host, data, &stop);
+        persist::start_saving(&self.host, &snapshot_path(data), self.session.snapshots(), &stop);
+        saving
     }
 
     /// Maintains a session until `stop`, then leaves gracefully. All calls should have settled by then.

@@ -219,7 +219,7 @@ impl BoundEdge {
         let token_counter = TokenCounter::new();
         let link =
             ControlClient::open(&host, links.clone(), options, &snapshots, &budgets, &token_counter).await;
-        link.start_saving(background);
+        let saving = link.start_saving();
         let node = NodeContext {
             host: host.clone(),
             name: identity.node,
@@ -267,6 +267,7 @@ impl BoundEdge {
             listening: Some(listening),
             control: Some(control),
             leaving,
+            saving,
             budget_writer: Some(budget_writer),
             closing,
         })
@@ -503,6 +504,8 @@ pub struct RunningEdge {
     listening: Option<Task<()>>,
     control: Option<Task<Result<(), ControlError>>>,
     leaving: StopHandle,
+    /// Stops the writers of what central sends, which it does until the session has ended.
+    saving: StopHandle,
     budget_writer: Option<Task<Result<(), StorageError>>>,
     closing: StopHandle,
 }
@@ -568,7 +571,7 @@ impl RunningEdge {
             other => other,
         };
         // The journal's lock keeps the next process out of the data directory until the last writes have ended.
-        background.finish(&self.host).await;
+        tokio::join!(biased; background.finish(&self.host), self.saving.finish(&self.host));
         self.closing.stop();
         let closed = match ended(&mut self.budget_writer).await {
             Err(NodeError::Storage(error)) => {

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::{RegionName, Role, Since};
+use base::{Epoch, RegionName, Role, Since};
 use geodns::{GeoService, GeoSources, GeoStartError};
 use mesh::FrameSender;
 use runtime::{Host, StopHandle, StopToken};
@@ -118,7 +118,8 @@ impl DnsTask {
         let served = managed.filter(|_| self.config.dns.is_none());
         self.update_dns(served, announcement, known).await;
         // Announcements become outdated while no zone is served, and would give a later zone wrong NS records.
-        if served.is_none() && self.config.dns.is_none() {
+        let is_configured = self.edge.snapshots.load().epoch() > Epoch(0);
+        if is_configured && served.is_none() && self.config.dns.is_none() {
             known.clear();
         }
         announcement.serves_dns = self.dns.open.is_some();

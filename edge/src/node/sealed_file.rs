@@ -73,12 +73,15 @@ impl<T: SealedContent> SealedFile<T> {
         let (host, timer, path) = (self.host.clone(), self.host.clone(), self.path.clone());
         let mut changes = held.clone();
         changes.mark_changed();
+        let (until, mut is_stopped) = (stop.clone(), false);
         let changed_or_due = async move || {
             let is_empty = changes.borrow().has_none();
             tokio::select! {
                 biased;
                 Ok(()) = changes.changed() => {}
                 () = timer.sleep(RESEAL_INTERVAL), if !is_empty => {}
+                // The key may have changed since the last interval.
+                () = until.requested(), if !is_stopped => is_stopped = true,
                 else => std::future::pending().await,
             }
         };
@@ -141,6 +144,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use mesh::pki;
+    use runtime::StopHandle;
     use wire::catalog::Auth;
     use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamId};
 
@@ -182,6 +186,15 @@ mod tests {
         assert!(node.reload().await.unwrap());
         file.save(&set).await.unwrap();
         assert_eq!(load(&renewed).await, *set);
+
+        let (stopper, stop) = StopHandle::new();
+        let held = watch::Sender::new(Arc::clone(&set));
+        file.start_saving(held.subscribe(), &stop);
+        let last = issue().await;
+        assert!(node.reload().await.unwrap());
+        stopper.finish(&host).await;
+        let mut file = SealedFile::<CredentialSet>::new(&host, last, path.clone());
+        assert_eq!(file.load().await, *set, "a key that was renewed just before the stop");
 
         file.save(&Arc::default()).await.unwrap();
         assert_eq!(host.disk().read(&path).await.unwrap_err().kind(), io::ErrorKind::NotFound);

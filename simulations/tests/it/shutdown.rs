@@ -16,11 +16,22 @@ const SECOND: Duration = Duration::from_secs(1);
 #[test]
 fn an_edge_restarts_without_central_with_the_keys_and_credentials_that_it_had_at_its_graceful_stop() {
     for seed in 0..4 {
-        run(&EngineOptions::seed(seed), restart_after_a_rotation).unwrap();
+        for arrival in [Arrival::DuringWrite, Arrival::AfterStop] {
+            run(&EngineOptions::seed(seed), move |world| restart_after_a_rotation(world, arrival)).unwrap();
+        }
     }
 }
 
-async fn restart_after_a_rotation(world: World) {
+/// When the last change reaches the edge.
+#[derive(Clone, Copy, Debug)]
+enum Arrival {
+    /// While the change before it is being written.
+    DuringWrite,
+    /// While the edge waits for central to acknowledge its final report.
+    AfterStop,
+}
+
+async fn restart_after_a_rotation(world: World, arrival: Arrival) {
     world.default_link(Link { delay: MS, ..Link::default() });
     let layout = MeshLayout {
         centrals: vec!["eu"],
@@ -30,6 +41,7 @@ async fn restart_after_a_rotation(world: World) {
     };
     let mesh = Deployment::new(&world, &layout).await.unwrap();
     let edge = mesh.machine(EDGE).unwrap();
+    let central = mesh.machine(CENTRAL).unwrap();
     let host = world.machine("caller").start();
     let status = async |generation| {
         let response = SimClient::new(host.clone(), &key(generation)).chat(EDGE, "hosted", false).await;
@@ -38,20 +50,24 @@ async fn restart_after_a_rotation(world: World) {
     mesh.apply(CENTRAL, &catalog(1, PROVIDER_KEY)).await.unwrap();
     until(&world, "the first key", async || status(1).await == Some(200)).await;
 
-    // The last change arrives while the one before it is being written.
-    edge.disk_faults(|disk| disk.sync_jitter = 500 * MS);
-    mesh.apply(CENTRAL, &catalog(2, "sk-mistyped")).await.unwrap();
+    match arrival {
+        Arrival::DuringWrite => {
+            edge.disk_faults(|disk| disk.sync_jitter = 500 * MS);
+            mesh.apply(CENTRAL, &catalog(2, "sk-mistyped")).await.unwrap();
+        }
+        Arrival::AfterStop => world.change_link(central, edge, |link| link.delay = 200 * MS),
+    }
     mesh.apply(CENTRAL, &catalog(3, PROVIDER_KEY)).await.unwrap();
     world.sleep(20 * MS).await;
-    mesh.stop(EDGE);
-    until(&world, "the exit", async || mesh.has_exited(EDGE)).await;
+    stop(&world, &mesh, EDGE).await;
     edge.power_off(PowerLoss::Unsynced);
 
-    mesh.machine(CENTRAL).unwrap().crash();
+    central.crash();
     edge.disk_faults(|disk| *disk = DiskFaults::default());
     mesh.start(EDGE);
     until(&world, "a response", async || status(1).await.is_some()).await;
-    assert_eq!([status(1).await, status(2).await, status(3).await], [401, 401, 200].map(Some));
+    let statuses = [status(1).await, status(2).await, status(3).await];
+    assert_eq!(statuses, [401, 401, 200].map(Some), "{arrival:?}");
 }
 
 #[test]
@@ -69,12 +85,21 @@ async fn stop_after_a_download(world: World, centrals: Vec<&'static str>) {
     until(&world, "the audit log", async || operator.audit_export(CENTRAL).await.is_ok()).await;
 
     operator.backup(CENTRAL).await.unwrap();
-    mesh.stop(CENTRAL);
-    until(&world, "the exit", async || mesh.has_exited(CENTRAL)).await;
+    stop(&world, &mesh, CENTRAL).await;
     mesh.start(CENTRAL);
     mesh.apply(CENTRAL, "tenants: [{name: later}]").await.unwrap();
     let export = operator.audit_export(CENTRAL).await.unwrap();
     assert_eq!(export.matches("GET /v1/backup").count(), 1, "{export}");
+}
+
+async fn stop(world: &World, mesh: &Deployment, node: &str) {
+    mesh.stop(node);
+    until(world, "the exit", async || mesh.has_exited(node)).await;
+    let log = world.log();
+    assert!(
+        !log.iter().any(|line| line.text.contains("stopping before the last writes")),
+        "a writer did not end"
+    );
 }
 
 async fn until(world: &World, what: &str, is_done: impl AsyncFn() -> bool) {
