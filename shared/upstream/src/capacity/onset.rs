@@ -41,6 +41,7 @@ struct Level {
     response: f64,
     work: f64,
     last_pace: f64,
+    has_one_call: bool,
 }
 
 /// A queue that was detected.
@@ -64,6 +65,7 @@ impl OnsetDetector {
                 response: mix(|old| old.response, sample.response),
                 work: mix(|old| old.work, sample.work),
                 last_pace: sample.response / sample.work,
+                has_one_call: old.is_none(),
             });
         }
         if self
@@ -115,7 +117,10 @@ impl OnsetDetector {
         while let Some(level) =
             levels.next_if(|level| level.calls <= self.prompt_calls.max(0.9 * running(unloaded_pace)))
         {
-            unloaded_pace = level.pace();
+            // In a burst, a call can start before other edges' calls are counted, and wait although its load seems low.
+            if !level.has_one_call || level.pace() <= unloaded_pace * STEP {
+                unloaded_pace = level.pace();
+            }
         }
         let recent = TimingSummary::of(&self.recent, [unloaded_pace; 2]);
         let between = unloaded_pace * STEP..=recent.pace / STEP;

@@ -122,7 +122,9 @@ impl RoundController {
             self.last = None;
             return None;
         }
-        let trial = self.compare(round, purpose).unwrap_or(0.0);
+        // A backlog's count includes calls whose clients leave, which overstates the throughput.
+        let has_backlog = round.calls > limit * MIN_CONTRAST;
+        let trial = if has_backlog { 0.0 } else { self.compare(round, purpose).unwrap_or(0.0) };
         let target = if round.mean_wait < round.total * NEGLIGIBLE_WAIT { 2.0 * round.calls } else { target };
         Some(rounded(target.max(trial).max(self.floor).max(limit.min(round.calls) / 2.0)))
     }

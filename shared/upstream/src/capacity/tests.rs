@@ -114,6 +114,34 @@ fn a_backlog_above_the_limit_neither_inflates_nor_lowers_it() {
     }
 }
 
+/// The server has 4 slots. In the second round, calls were quick because the clients of those ahead had left.
+#[test]
+fn a_backlog_whose_clients_leave_is_no_gain_in_throughput() {
+    let sample = |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(6), Tokens(5));
+    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
+    let unloaded = sample(1, 1_000);
+    let mut rounds = RoundController::new([unloaded.response / unloaded.work, 0.0], at(0));
+    for (start, calls, ms) in [(5, 8, 2_000), (15, 13, 2_500)] {
+        (0..8).for_each(|_call| rounds.add(sample(calls, ms), at(start)));
+        let limit = rounds.next_limit(8, 2.0, at(start + 3));
+        assert!(matches!(limit, Some(5..=7)), "{limit:?} after {calls} calls");
+    }
+}
+
+/// The server has 4 slots, and this edge sends half of a burst. Its first call counts two others, but waits behind four.
+#[test]
+fn a_call_that_counted_too_few_others_does_not_raise_the_limit() {
+    let mut capacity = CapacityEstimator::default();
+    let mut now = Mono::ZERO;
+    let burst = [8, 7, 6, 9, 10, 13, 16, 17, 19, 21, 20].map(|calls: u32| (calls, calls.div_ceil(4)));
+    for (calls, seconds) in [(1, 1), (1, 1), (3, 2)].into_iter().chain(burst) {
+        let total = Duration::from_secs(seconds.into());
+        now = Mono::ZERO + total;
+        capacity.on_success(TimingSample::new(calls, None, total, Tokens(6), Tokens(5)), now);
+    }
+    assert!(matches!(capacity.limit(now), Some(5..=7)), "{:?}", capacity.limit(now));
+}
+
 #[test]
 fn a_server_that_refuses_everything_is_soon_not_busy() {
     let mut capacity = CapacityEstimator::default();
