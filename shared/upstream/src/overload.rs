@@ -36,13 +36,16 @@ pub struct OverloadDetector {
     lost: usize,
     /// The backlog from which growth is measured.
     mark: usize,
+    /// The most calls that were in a server's own queue while it moved to the edges' queues.
+    transferable: usize,
     /// Served calls a second, as of the last sign.
     rate: usize,
 }
 
 impl OverloadDetector {
     /// Records an arrival behind `waiting` calls, the oldest of which has waited for `delay`. Returns whether to shed the calls
-    /// that are late. Only arrivals shed, so whatever waits when the load ends is served.
+    /// that are late. Only arrivals shed, so whatever waits when the load ends is served. While clients are patient, a backlog
+    /// that may only have moved here from a server is not shed.
     pub fn on_arrival(&mut self, waiting: usize, delay: Duration, now: Mono) -> bool {
         let backlog = waiting + 1 + self.lost;
         if self.signs == 0 && delay < TARGET_DELAY {
@@ -62,11 +65,12 @@ impl OverloadDetector {
                 since: now,
                 mark: backlog,
                 lost: self.lost,
+                transferable: self.transferable,
                 rate: self.rate_at(now),
                 ..Self::default()
             };
         }
-        is_growing && self.is_shedding()
+        is_growing && self.is_shedding() && (self.has_lost_clients || backlog > self.transferable)
     }
 
     /// The rate falls slowly, so that one pause of the process changes it little.
@@ -89,13 +93,15 @@ impl OverloadDetector {
         self.served += 1;
         if now.since(self.since) >= CALM.0 && self.served >= CALM.1 {
             let mark = self.mark.saturating_sub(if self.signs > 0 { self.lost } else { 0 });
-            *self = Self { since: now, mark, ..Self::default() };
+            *self = Self { since: now, mark, transferable: self.transferable, ..Self::default() };
         }
     }
 
-    /// Records that a place in the server's own queue has moved to this one, which is no growth of the backlog.
-    pub(crate) const fn on_transfer(&mut self) {
+    /// Records that a place in the server's own queue has moved to this one, which is no growth of the backlog. That queue held
+    /// `excess` calls of all edges, and their clients may all come to this edge next.
+    pub(crate) fn on_transfer(&mut self, excess: usize) {
         self.mark += 1;
+        self.transferable = self.transferable.max(excess);
     }
 
     /// Records a call that the queue refused or shed.

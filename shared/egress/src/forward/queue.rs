@@ -125,8 +125,8 @@ impl<T, S> FairQueue<T, S> {
     }
 
     /// See [`WeightedFairQueue::record_transfer`].
-    pub(crate) fn record_transfer(&self, tenant: &TenantName, priority: Priority) {
-        self.state.lock().queue.record_transfer(tenant, priority, ResourceId::default());
+    pub(crate) fn record_transfer(&self, tenant: &TenantName, priority: Priority, excess: usize) {
+        self.state.lock().queue.record_transfer(tenant, priority, ResourceId::default(), excess);
     }
 
     /// As [`Self::dispatch`], but stops without trying every call once `has_room` is false.

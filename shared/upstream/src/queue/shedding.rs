@@ -45,9 +45,16 @@ impl<T> WeightedFairQueue<T> {
         self.record(tenant, priority, resource, OverloadDetector::on_abandoned);
     }
 
-    /// Records that a call has ended above a lowered limit, so that its client's next call waits here instead.
-    pub fn record_transfer(&mut self, tenant: &TenantName, priority: Priority, resource: ResourceId) {
-        self.record(tenant, priority, resource, OverloadDetector::on_transfer);
+    /// Records that a call has ended above a lowered limit, so that its client's next call waits here instead. `excess`
+    /// is the number of calls above the limit when it started.
+    pub fn record_transfer(
+        &mut self,
+        tenant: &TenantName,
+        priority: Priority,
+        resource: ResourceId,
+        excess: usize,
+    ) {
+        self.record(tenant, priority, resource, |detector| detector.on_transfer(excess));
     }
 
     /// Passes an event to the detectors of a tenant and of a resource.

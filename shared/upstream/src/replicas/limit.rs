@@ -47,12 +47,12 @@ impl ReplicaBalancer {
         )
     }
 
-    /// Whether a call went to the server's own queue, because the limit was not yet as low as it is.
+    /// A call's place in the server's own queue, if it went there because the limit was not yet as low as it is. The first is 1.
     #[must_use]
-    pub fn is_excess(&self, ticket: &ReplicaTicket, now: Mono) -> bool {
-        self.learned_limit(ticket.replica, now).is_some_and(|limit| {
-            ticket.calls_ahead >= limit && ticket.limit.is_none_or(|before| before > limit)
-        })
+    pub fn excess(&self, ticket: &ReplicaTicket, now: Mono) -> Option<usize> {
+        let limit = self.learned_limit(ticket.replica, now)?;
+        let ahead = ticket.calls_ahead.checked_sub(limit)?;
+        ticket.limit.is_none_or(|before| before > limit).then_some(ahead as usize + 1)
     }
 
     /// Records that a call was given up before it ended.

@@ -51,6 +51,23 @@ fn a_pool_of_patient_workers_is_never_shed() {
     assert_eq!(answered.iter().filter(|(at, _tenant)| *at >= 40_000).count(), 64);
 }
 
+/// A server had 36 calls too many. A quarter of them end at this edge, but all their workers come here next.
+#[test]
+fn a_backlog_that_moves_here_from_other_edges_is_not_shed_but_further_growth_is() {
+    let mut queue = WeightedFairQueue::new(LIMITS);
+    let first_shed = (0..80).find(|nth| {
+        let ms = nth * 250;
+        let arrival = request(0, ms);
+        if *nth < 36 && nth % 4 == 1 {
+            queue.record_transfer(&arrival.tenant, arrival.priority, arrival.resource, 36);
+        }
+        let shed = queue.shed(&arrival, at(ms));
+        queue.enqueue(arrival, ms, at(ms)).unwrap();
+        !shed.is_empty()
+    });
+    assert!(matches!(first_shed, Some(36..64)), "{first_shed:?}");
+}
+
 #[test]
 fn lasting_overload_is_refused_after_the_target_delay() {
     let mut queue = WeightedFairQueue::new(LIMITS);

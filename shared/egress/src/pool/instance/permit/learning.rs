@@ -70,14 +70,14 @@ impl InstancePermit {
             replicas.record_abandoned(ticket, is_stream, now);
         }
         let spec = &self.instance.spec;
-        let is_excess =
-            spec.has_slots() && spec.limits.concurrency.is_none() && replicas.is_excess(ticket, now);
+        let is_learned = spec.has_slots() && spec.limits.concurrency.is_none();
+        let Some(excess) = replicas.excess(ticket, now).filter(|_| is_learned) else { return };
         // The queue's lock comes before the balancer's.
         drop(replicas);
-        if is_excess && is_given_up && !self.has_response {
+        if is_given_up && !self.has_response {
             self.health = HealthSignal::Busy;
-        } else if is_excess && self.health == HealthSignal::Good {
-            self.queue.record_transfer(&self.tenant, self.priority);
+        } else if self.health == HealthSignal::Good {
+            self.queue.record_transfer(&self.tenant, self.priority, excess);
         }
     }
 }
