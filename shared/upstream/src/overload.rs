@@ -93,7 +93,7 @@ impl OverloadDetector {
         self.served += 1;
         if now.since(self.since) >= CALM.0 && self.served >= CALM.1 {
             let mark = self.mark.saturating_sub(if self.signs > 0 { self.lost } else { 0 });
-            *self = Self { since: now, mark, transferable: self.transferable, ..Self::default() };
+            *self = Self { since: now, mark, ..Self::default() };
         }
     }
 

@@ -41,7 +41,8 @@ struct Level {
     response: f64,
     work: f64,
     last_pace: f64,
-    has_one_call: bool,
+    /// The pace of the call before the last; 0 if there was none.
+    previous_pace: f64,
 }
 
 /// A queue that was detected.
@@ -65,7 +66,7 @@ impl OnsetDetector {
                 response: mix(|old| old.response, sample.response),
                 work: mix(|old| old.work, sample.work),
                 last_pace: sample.response / sample.work,
-                has_one_call: old.is_none(),
+                previous_pace: old.map_or(0.0, |old| old.last_pace),
             });
         }
         if self
@@ -117,8 +118,10 @@ impl OnsetDetector {
         while let Some(level) =
             levels.next_if(|level| level.calls <= self.prompt_calls.max(0.9 * running(unloaded_pace)))
         {
-            // In a burst, a call can start before other edges' calls are counted, and wait although its load seems low.
-            if !level.has_one_call || level.pace() <= unloaded_pace * STEP {
+            // In a burst, a call can start before other edges' calls are counted, and wait although its load seems low. So a
+            // step needs a second call.
+            let step = unloaded_pace * STEP;
+            if level.pace() <= step || level.previous_pace > step {
                 unloaded_pace = level.pace();
             }
         }

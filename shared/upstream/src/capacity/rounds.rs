@@ -122,9 +122,13 @@ impl RoundController {
             self.last = None;
             return None;
         }
-        // A backlog's count includes calls whose clients leave, which overstates the throughput.
-        let has_backlog = round.calls > limit * MIN_CONTRAST;
-        let trial = if has_backlog { 0.0 } else { self.compare(round, purpose).unwrap_or(0.0) };
+        // The server's first backlog is compared with nothing: it counts calls whose clients leave, which overstates throughput.
+        let trial = if purpose == RoundPurpose::ConfirmQueue && round.calls > limit * MIN_CONTRAST {
+            self.last = None;
+            0.0
+        } else {
+            self.compare(round, purpose).unwrap_or(0.0)
+        };
         let target = if round.mean_wait < round.total * NEGLIGIBLE_WAIT { 2.0 * round.calls } else { target };
         Some(rounded(target.max(trial).max(self.floor).max(limit.min(round.calls) / 2.0)))
     }

@@ -114,32 +114,39 @@ fn a_backlog_above_the_limit_neither_inflates_nor_lowers_it() {
     }
 }
 
-/// The server has 4 slots. In the second round, calls were quick because the clients of those ahead had left.
+/// The server has 4 slots. Calls of the backlog were quick because the clients of those ahead had left.
 #[test]
 fn a_backlog_whose_clients_leave_is_no_gain_in_throughput() {
     let sample = |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(6), Tokens(5));
     let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
-    let unloaded = sample(1, 1_000);
-    let mut rounds = RoundController::new([unloaded.response / unloaded.work, 0.0], at(0));
-    for (start, calls, ms) in [(5, 8, 2_000), (15, 13, 2_500)] {
-        (0..8).for_each(|_call| rounds.add(sample(calls, ms), at(start)));
-        let limit = rounds.next_limit(8, 2.0, at(start + 3));
-        assert!(matches!(limit, Some(5..=7)), "{limit:?} after {calls} calls");
+    let unloaded_pace = sample(1, 1_000).response / sample(1, 1_000).work;
+    for (onset_calls, backlog) in [(10, (13, 2_500)), (13, (12, 3_000))] {
+        let recent = sample::TimingSummary::of(&[sample(onset_calls, 2_500)].into(), [unloaded_pace, 0.0]);
+        let mut rounds =
+            RoundController::after_onset(&onset::Onset { limit: 8, unloaded_pace, recent }, false, at(0));
+        let mut limit = 8;
+        for (start, (calls, ms)) in [(5, backlog), (15, (6, 1_500))] {
+            (0..8).for_each(|_call| rounds.add(sample(calls, ms), at(start)));
+            limit = rounds.next_limit(limit, 2.0, at(start + 3)).unwrap();
+            assert!((5..=7).contains(&limit), "{limit} after {calls} calls");
+        }
     }
 }
 
 /// The server has 4 slots, and this edge sends half of a burst. Its first call counts two others, but waits behind four.
 #[test]
 fn a_call_that_counted_too_few_others_does_not_raise_the_limit() {
-    let mut capacity = CapacityEstimator::default();
-    let mut now = Mono::ZERO;
-    let burst = [8, 7, 6, 9, 10, 13, 16, 17, 19, 21, 20].map(|calls: u32| (calls, calls.div_ceil(4)));
-    for (calls, seconds) in [(1, 1), (1, 1), (3, 2)].into_iter().chain(burst) {
-        let total = Duration::from_secs(seconds.into());
-        now = Mono::ZERO + total;
-        capacity.on_success(TimingSample::new(calls, None, total, Tokens(6), Tokens(5)), now);
+    for earlier_calls in [1, 3] {
+        let mut capacity = CapacityEstimator::default();
+        let mut now = Mono::ZERO;
+        let burst = [8, 7, 6, 9, 10, 13, 16, 17, 19, 21, 20].map(|calls: u32| (calls, calls.div_ceil(4)));
+        for (calls, seconds) in [(1, 1), (earlier_calls, 1), (3, 2)].into_iter().chain(burst) {
+            let total = Duration::from_secs(seconds.into());
+            now = Mono::ZERO + total;
+            capacity.on_success(TimingSample::new(calls, None, total, Tokens(6), Tokens(5)), now);
+        }
+        assert!(matches!(capacity.limit(now), Some(5..=7)), "{:?}", capacity.limit(now));
     }
-    assert!(matches!(capacity.limit(now), Some(5..=7)), "{:?}", capacity.limit(now));
 }
 
 #[test]

@@ -46,7 +46,7 @@ impl<T> WeightedFairQueue<T> {
     }
 
     /// Records that a call has ended above a lowered limit, so that its client's next call waits here instead. `excess`
-    /// is the number of calls above the limit when it started.
+    /// is the number of calls above the limit, of all edges.
     pub fn record_transfer(
         &mut self,
         tenant: &TenantName,

@@ -47,12 +47,14 @@ impl ReplicaBalancer {
         )
     }
 
-    /// A call's place in the server's own queue, if it went there because the limit was not yet as low as it is. The first is 1.
+    /// If a call went to the server's own queue because the limit was not yet as low as it is: the calls above the limit, then
+    /// or now, whichever are more.
     #[must_use]
     pub fn excess(&self, ticket: &ReplicaTicket, now: Mono) -> Option<usize> {
         let limit = self.learned_limit(ticket.replica, now)?;
-        let ahead = ticket.calls_ahead.checked_sub(limit)?;
-        ticket.limit.is_none_or(|before| before > limit).then_some(ahead as usize + 1)
+        let calls = self.members.get(ticket.replica)?.calls(now).max(ticket.calls_ahead.saturating_add(1));
+        (ticket.calls_ahead >= limit && ticket.limit.is_none_or(|before| before > limit))
+            .then(|| calls.saturating_sub(limit) as usize)
     }
 
     /// Records that a call was given up before it ended.

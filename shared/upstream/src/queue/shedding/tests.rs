@@ -65,7 +65,7 @@ fn a_backlog_that_moves_here_from_other_edges_is_not_shed_but_further_growth_is(
         queue.enqueue(arrival, ms, at(ms)).unwrap();
         !shed.is_empty()
     });
-    assert!(matches!(first_shed, Some(36..64)), "{first_shed:?}");
+    assert_eq!(first_shed, Some(36));
 }
 
 #[test]
