@@ -28,18 +28,8 @@ install_tools() {
     fi
 }
 
-# The JavaScript tools need Node.js 20 or newer. The product does not.
 install_node_tools() {
-    PATH=$cache/nodejs/bin:$PATH
-    if ! { command -v npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; } &>/dev/null; then
-        if command -v micromamba >/dev/null; then
-            micromamba create -y -q -p "$cache/nodejs" -c conda-forge nodejs=22
-        else
-            apt-get update -qq
-            apt-get install -y -qq --no-install-recommends nodejs npm
-        fi
-        hash -r
-    fi
+    require_node
     mkdir -p "$node_tools"
     cp .ci/node/* "$node_tools"
     if [ ! -e "$node_tools/installed" ]; then

@@ -4,17 +4,10 @@
 # shellcheck source=.ci/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 target=aarch64-apple-darwin
-rust=$cache/rust-macos
 zig_version=0.17.1
 zig=$cache/ziglang-$zig_version
 
-if [ ! -d "$(rustc --print target-libdir --target $target)" ]; then
-    if [ ! -d "$rust/lib/rustlib/$target" ]; then
-        command -v micromamba >/dev/null || die "run 'rustup target add $target', or install micromamba"
-        micromamba create -y -q -p "$rust" -c conda-forge rust=1.94 "rust-std-$target=1.94"
-    fi
-    PATH=$rust/bin:$PATH
-fi
+require_rust_target $target
 [ -d "$zig/ziglang" ] || python3 -m pip install --quiet --disable-pip-version-check --target "$zig" "ziglang==$zig_version"
 
 # Zig does not know the target's name among the default flags of the `cc` crate.

@@ -17,6 +17,26 @@ die() {
     exit "${2:-1}"
 }
 
+# Puts Node.js 26 or newer first on PATH, from conda-forge unless it is there already. Tests need it, and the product does not.
+require_node() {
+    local version=26 installer
+    local dir=$HOME/.cache/portolan/nodejs-$version
+    if { command -v npm && node -e "process.exit(parseInt(process.versions.node) < $version ? 1 : 0)"; } &>/dev/null; then return 0; fi
+    if [ ! -e "$dir/installed" ]; then
+        installer=$(command -v micromamba || command -v mamba || command -v conda) ||
+            die "Node.js $version or newer is missing: put it on PATH with npm, or install micromamba, mamba or conda to get it from conda-forge"
+        rm -rf "$dir"
+        "$installer" create --yes --quiet --prefix "$dir" --override-channels -c conda-forge "nodejs=$version" >&2
+        touch "$dir/installed"
+    fi
+    PATH=$dir/bin:$PATH
+}
+
+# require_rust_target TARGET: adds the standard library for another platform, unless the toolchain has it.
+require_rust_target() {
+    [ -d "$(rustc --print target-libdir --target "$1")" ] || rustup target add "$1" || die "install Rust's standard library for $1"
+}
+
 # await COMMAND...: repeats the command in a subshell until it succeeds. After REAL_WAIT seconds, shows its last output and fails.
 await() {
     local deadline=$((SECONDS + REAL_WAIT)) output

@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 90
     # .ci/run expects Debian, and installs its tools as root.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests wait for orphaned processes to be reaped, and Chromium needs shared memory.
       options: --init --shm-size 1g
     steps:

@@ -111,7 +111,7 @@ async fn read(host: &Host, files: &CertificateFiles) -> Result<CertifiedKey, Str
     let chain = chain.ok_or_else(|| format!("{of_chain} is not a PEM file with certificates"))?;
     let key = PrivateKeyDer::from_pem_slice(&key)
         .map_err(|_other| format!("{of_key} is not a PEM file with an unencrypted private key"))?;
-    CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).map_err(|error| {
+    CertifiedKey::from_der(chain, key, &runtime::crypto_provider()).map_err(|error| {
         format!("the certificate in {of_chain} cannot be used with the key in {of_key}: {error}")
     })
 }

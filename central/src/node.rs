@@ -178,7 +178,6 @@ impl CentralNode {
     ///
     /// # Errors
     /// [`CentralNodeError`].
-    #[must_use]
     pub fn start(host: &Host, config: CentralConfig) -> BoxFuture<'_, Result<Self, CentralNodeError>> {
         // Boxed here, so that the node is compiled in this package and not again in each one that awaits it.
         Box::pin(async move {
@@ -291,7 +290,6 @@ impl CentralNode {
     }
 
     /// A future that renews a further certificate of this machine, as the node does its own.
-    #[must_use]
     pub fn keep_renewed(&self, credentials: NodeCredentials) -> BoxFuture<'static, std::convert::Infallible> {
         let issuer = crate::identities::NodeIssuer::new(
             &self.host,

@@ -120,7 +120,7 @@ impl RateLimitStatus {
 }
 
 /// The slots of one acquisition. Those at arrival and at a model are single.
-type TakenSlots = SmallVec<[(LimitLevel, SharedLimiter, LimiterPermit); 1]>;
+type TakenSlots = SmallVec<(LimitLevel, SharedLimiter, LimiterPermit), 1>;
 
 /// Limiter slots that a call acquired together. If dropped unsettled, the call counts against no rate limit.
 #[derive(Debug)]
@@ -144,7 +144,7 @@ impl LimitPermits {
         limit_requests: &[LimitRequest<L>],
         now: Mono,
     ) -> Result<(Self, RateLimitStatus), Box<LimitRefusal>> {
-        let limiters: SmallVec<[_; 5]> =
+        let limiters: SmallVec<_, 5> =
             limit_requests.iter().map(|limit_request| L::borrow(&limit_request.limiter).lock()).collect();
         let mut model = None;
         let mut others = None;

@@ -154,7 +154,6 @@ impl BoundEdge {
     ///
     /// # Errors
     /// [`NodeError`] when a part cannot start, or when another process took over the node's identity.
-    #[must_use]
     pub fn run(self, stop: StopToken) -> BoxFuture<'static, Result<(), NodeError>> {
         // Boxed here, so that the edge is compiled in this package and not again in each one that awaits it.
         Box::pin(self.serve_and_drain(stop))

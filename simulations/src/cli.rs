@@ -112,7 +112,6 @@ fn scenario(file: &Path, rtt: Option<&Path>) -> Result<Scenario, CliError> {
 
 /// Does what was asked; the exit code is 1 when something was violated, 2 when it could not be done, 3 when a
 /// real run is void.
-#[must_use]
 pub fn main(arguments: SimulatorCli) -> ExitCode {
     let done = match arguments.command {
         SimulatorCommand::Real(real) => return end(real.run()),

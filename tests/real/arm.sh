@@ -4,7 +4,6 @@
 # shellcheck source=tests/real/install/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/install/common.sh"
 TARGET=aarch64-unknown-linux-gnu
-RUST=1.94.0
 portable=("$repository/deploy/package/portable.sh" aarch64)
 
 if [ "${1:-}" = --inside ]; then
@@ -17,11 +16,7 @@ fi
 
 command -v qemu-aarch64 >/dev/null || apt-get install -y -qq --no-install-recommends qemu-user
 if [ $# = 0 ]; then
-    if [ ! -d "$(rustc --print target-libdir --target $TARGET)" ]; then
-        rust=$HOME/.cache/portolan/rust-$RUST-arm
-        [ -d "$rust/lib/rustlib/$TARGET" ] || micromamba create -y -q -p "$rust" -c conda-forge rust=$RUST rust-std-$TARGET=$RUST
-        export RUSTC=$rust/bin/rustc
-    fi
+    require_rust_target $TARGET
     builds=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}/arm")
     (cd "$repository" && CARGO_INCREMENTAL=0 "${portable[@]}" cargo build -p portolan --locked --quiet --target $TARGET --target-dir "$builds")
     set -- "$builds/$TARGET/debug/portolan"

@@ -11,7 +11,7 @@ source "$PEERS/oidc.sh"
 find_portolan
 variables=("PORTOLAN=$PORTOLAN")
 from_apt ip iproute2
-from_conda node nodejs=22
+require_node
 
 case ${1:-} in
 providers | personal)

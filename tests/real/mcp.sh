@@ -10,11 +10,7 @@ CONSTRAINTS=agents venv mcp mcp==2.4.1
 venv mcp-old mcp==1.20.0 pydantic==2.12.3
 venv mcp-bridge mcp-proxy==0.13.0 mcp-server-time==2026.10.10 mcp==1.30.0
 from_apt ip iproute2
-# The conformance suite needs Node 22, so an older one on PATH must not be found first.
-if ! node -e 'process.exit(parseInt(process.versions.node) < 22 ? 1 : 0)' 2>/dev/null; then
-    from_conda node-22 nodejs=22
-    PATH=${PATH##*:}:$PATH
-fi
+require_node
 packages=$REAL_HOME/node-mcp
 from_npm "$packages" tests/real/mcp/package.json
 cp tests/real/mcp/*.mjs "$packages"

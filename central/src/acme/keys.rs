@@ -79,7 +79,7 @@ impl LeafCertificate {
     ) -> Result<Self, &'static str> {
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
         let (leaf, certificates) = Self::parse(chain).zip(certificates.ok()).ok_or("cannot be parsed")?;
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = runtime::crypto_provider();
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok();
         key.and_then(|key| CertifiedKey::from_der(certificates, key, &provider).ok())
             .ok_or("is for another key")?;

@@ -99,8 +99,8 @@ fn raft_messages() -> Vec<String> {
     let meta = Box::new(SnapshotMeta { last_log_id: last, ..SnapshotMeta::default() });
     let append = AppendEntriesRequest::<Types> { vote, prev_log_id: last, entries, leader_commit: None };
     vec![
-        line("pre-vote", &envelope(RaftRequest::PreVote(VoteRequest::new(vote, last)))),
-        line("vote", &envelope(RaftRequest::Vote(VoteRequest::new(vote, None)))),
+        line("pre-vote", &envelope(RaftRequest::PreVote(VoteRequest::new(vote, last).into()))),
+        line("vote", &envelope(RaftRequest::Vote(VoteRequest::new(vote, None).into()))),
         line("appends", &envelope(RaftRequest::Appends)),
         line("snapshot", &envelope(RaftRequest::Snapshot { vote, meta, length: 300 })),
         line("transfer", &envelope(RaftRequest::Transfer(TransferLeaderRequest::new(vote, 3, last)))),

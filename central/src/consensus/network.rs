@@ -17,8 +17,8 @@ use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerLinks};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use runtime::{Elapsed, Host, Lock};
@@ -29,6 +29,7 @@ use wire::frame::FrameKind;
 
 use super::protocol::{RaftEnvelope, RaftRequest, RaftResponse};
 use super::state_machine::AppliedState;
+use super::timing::{APPEND_TIMEOUT, HEARTBEAT_TIMEOUT};
 use super::types::{MemberAddr, Snapshot, Types, Vote};
 
 type RaftRpcError = RPCError<Types>;
@@ -69,7 +70,7 @@ impl MeshRaftNetwork {
     ) -> Option<VoteResponse<Types>> {
         let client = self.peer(target, node, StreamClass::Heartbeat);
         let request = VoteRequest::new(vote, None);
-        client.call(RaftRequest::PreVote(request), RPCTypes::Vote, within).await.ok()
+        client.call(RaftRequest::PreVote(request.into()), RPCTypes::Vote, within).await.ok()
     }
 
     fn peer(&self, target: u64, place: &MemberAddr, class: StreamClass) -> RaftClient {
@@ -91,6 +92,14 @@ impl StreamClass {
             Self::Heartbeat => 10,
             Self::Log => 0,
             Self::Snapshot => -10,
+        }
+    }
+
+    /// Timeout of an append. openraft sends no further heartbeat until the last one has ended.
+    const fn append_timeout(self) -> Duration {
+        match self {
+            Self::Heartbeat => HEARTBEAT_TIMEOUT,
+            Self::Log | Self::Snapshot => APPEND_TIMEOUT,
         }
     }
 }
@@ -219,7 +228,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         &mut self,
         _rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RaftRpcError> {
+    ) -> Result<AppendResult<Types>, RaftRpcError> {
         Err(RPCError::Network(NetworkError::from_string("appends go through streams")))
     }
 
@@ -229,7 +238,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         option: RPCOption,
     ) -> futures_util::future::BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RaftRpcError>>, RaftRpcError>,
+        Result<BoxStream<'s, Result<AppendResult<Types>, RaftRpcError>>, RaftRpcError>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
@@ -242,7 +251,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RaftRpcError> {
-        self.call(RaftRequest::Vote(rpc), RPCTypes::Vote, option.hard_ttl()).await
+        self.call(RaftRequest::Vote(rpc.into()), RPCTypes::Vote, option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -250,7 +259,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RaftRpcError> {
-        self.call(RaftRequest::PreVote(rpc), RPCTypes::Vote, option.hard_ttl()).await
+        self.call(RaftRequest::PreVote(rpc.into()), RPCTypes::Vote, option.hard_ttl()).await
     }
 
     async fn full_snapshot(

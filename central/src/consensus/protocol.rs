@@ -11,7 +11,7 @@ use central_core::{Command, CommandReply};
 use super::admission::MemberProfile;
 use super::audit::{AuditRequest, AuditResponse};
 use super::takeover::{LogPosition, Takeover};
-use super::types::{SnapshotMeta, Types, Vote};
+use super::types::{LogId, SnapshotMeta, Types, Vote};
 use super::{MemberChange, MemberError, ProposeError, ReadError};
 
 /// A Raft request and its target.
@@ -26,8 +26,8 @@ pub(crate) struct RaftEnvelope {
 /// A Raft request, sent on consensus connections.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum RaftRequest {
-    PreVote(VoteRequest<Types>),
-    Vote(VoteRequest<Types>),
+    PreVote(VoteMessage),
+    Vote(VoteMessage),
     /// Followed by append requests, one per frame. Each gets a response frame, in order.
     Appends,
     /// Followed by `length` bytes of a snapshot.
@@ -38,6 +38,32 @@ pub(crate) enum RaftRequest {
     },
     /// Transfers leadership to the target.
     Transfer(TransferLeaderRequest<Types>),
+}
+
+/// A request for a vote or pre-vote. Unlike openraft's, it does not name the leader that authorized a transfer.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct VoteMessage {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// Whether the leader of the previous term has asked the candidate to take over.
+    is_transfer: bool,
+}
+
+impl From<VoteRequest<Types>> for VoteMessage {
+    fn from(request: VoteRequest<Types>) -> Self {
+        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
+impl VoteMessage {
+    /// The request for a voter whose vote is `current`. A term has one leader, so a voter in the term before the
+    /// candidate's follows the leader that authorized the transfer. Any other leader's lease still applies.
+    pub(crate) fn into_request(self, current: Vote) -> VoteRequest<Types> {
+        let is_next_term = current.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
+        let leadership_transfer_from = (self.is_transfer && is_next_term).then_some(current);
+        VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }
+    }
 }
 
 /// The response to a Raft request; an error message if the member has stopped or is not the target.
@@ -101,4 +127,31 @@ pub(crate) enum MemberResponse {
     TookOver(Only<4, Result<(), String>>),
     /// It has no `Only`, because a node without a log does not know the level yet. The request proves that level.
     Profile(MemberProfile),
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::codec;
+
+    use super::*;
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_that_authorized_it() {
+        let (leader, candidate) = (Vote::new_committed(6, 1), Vote::new(7, 2));
+        let received = |leadership_transfer_from, current| {
+            let sent = VoteRequest { vote: candidate, last_log_id: None, leadership_transfer_from };
+            VoteMessage::from(sent).into_request(current).leadership_transfer_from
+        };
+        assert_eq!(received(Some(leader), leader), Some(leader));
+        assert_eq!(received(None, leader), None);
+        assert_eq!(received(Some(leader), Vote::new_committed(5, 3)), None);
+        assert_eq!(received(Some(leader), Vote::new_committed(7, 3)), None);
+    }
+
+    #[test]
+    fn a_transfer_is_sent_as_the_flag_that_released_members_read() {
+        let (vote, leadership_transfer_from) = (Vote::new(7, 2), Some(Vote::new_committed(6, 1)));
+        let message = VoteMessage::from(VoteRequest { vote, last_log_id: None, leadership_transfer_from });
+        assert_eq!(codec::encode(&message).unwrap(), codec::encode(&(vote, None::<LogId>, true)).unwrap());
+    }
 }

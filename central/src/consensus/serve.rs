@@ -5,7 +5,7 @@ use base::{Only, Role};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, StreamAppendError};
 use wire::codec::MAX_STATE;
 use wire::frame::FrameKind;
 
@@ -61,7 +61,8 @@ async fn handle_raft_request(
     }
     let raft = member.raft();
     match envelope.request {
-        RaftRequest::PreVote(request) => {
+        RaftRequest::PreVote(message) => {
+            let request = message.into_request(member.read_metrics(|metrics| metrics.vote));
             let theirs = request.last_log_id;
             let vote = raft.pre_vote(request).await;
             if let Ok(vote) = &vote {
@@ -69,7 +70,8 @@ async fn handle_raft_request(
             }
             respond(&mut sender, &stringify_error(vote)).await;
         }
-        RaftRequest::Vote(request) => {
+        RaftRequest::Vote(message) => {
+            let request = message.into_request(member.read_metrics(|metrics| metrics.vote));
             let theirs = request.last_log_id;
             let vote = raft.vote(request).await;
             if let Ok(vote) = &vote {
@@ -111,6 +113,8 @@ async fn serve_appends(
     });
     let mut replies = Box::pin(member.raft().stream_append(Box::pin(requests)));
     while let Some(reply) = replies.next().await {
+        // The message has no room for openraft's conflict hint, so the leader bisects the log.
+        let reply = reply.map(|appended| appended.map_err(StreamAppendError::from));
         sender.send(FrameKind::RPC_REPLY, &stringify_error(reply)).await?;
     }
     sender.finish()

@@ -236,7 +236,7 @@ impl Consensus {
         let request =
             AppendEntriesRequest::<Types> { vote, prev_log_id, entries, leader_commit: prev_log_id };
         let response = self.raft().append_entries(request).await.map_err(|error| error.to_string())?;
-        if response.is_success() { Ok(()) } else { Err("another leader came first".to_owned()) }
+        response.map(drop).map_err(|_rejected| "another leader came first".to_owned())
     }
 }
 

@@ -12,7 +12,7 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 /// A nearby follower of release 0.3 takes a leader for silent after 225 ms.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
 /// Timeout of a heartbeat: the longest round trip and one retransmission.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Requests wait for a leader that has been silent for this long, or for its successor.
 pub(super) const SILENCE_THRESHOLD: Duration = Duration::from_millis(450);
 /// For this long after a leader's message, a follower votes for no other member. It covers a pause of a second after the
@@ -64,7 +64,7 @@ pub(super) fn raft_config() -> Result<Config, ConfigError> {
         quorum_loss_probe_interval: None,
         // A member may start from an older copy of its disk; see `rejoin`.
         allow_log_reversion: Some(true),
-        backoff: "50ms 100ms 200ms ..500ms".to_owned(),
+        backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
         ..Config::default()
     };
     config.validate()

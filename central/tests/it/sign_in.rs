@@ -248,7 +248,7 @@ async fn a_listener_certificate_serves_other_names_and_idle_strangers_keep_nobod
         idle.push(world.dial_admin().await);
     }
     let created = as_operator(&world, TOKENS, json!({"name": "ci", "role": "viewer"})).await;
-    let ordinary = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let ordinary = ClientConfig::builder_with_provider(runtime::crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots(&authority.certificate))

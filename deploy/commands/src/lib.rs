@@ -39,7 +39,6 @@ use args::{CliArgs, Command, Config};
 use failure::CliResult;
 
 /// Runs the executable with this process's arguments.
-#[must_use]
 pub fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
     let arguments = help::parse(&words).unwrap_or_else(|error| error.exit());

@@ -71,10 +71,10 @@ fn restore_ends<'a>(original: &'a str, changed: &'a str) -> [&'a str; 3] {
 /// Appends the escape sequence that `text` starts with to `out`, and returns the rest. Consecutive `\u` sequences are
 /// taken together, since two may form one character.
 fn rewrite_escape<'a>(text: &'a str, out: &mut String) -> &'a str {
-    let is_unicode = |bytes: &&[u8]| {
+    let is_unicode = |bytes: &&[u8; UNICODE_ESCAPE_BYTES]| {
         bytes.strip_prefix(br"\u").is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
     };
-    let count = text.as_bytes().chunks_exact(UNICODE_ESCAPE_BYTES).take_while(is_unicode).count();
+    let count = text.as_bytes().as_chunks().0.iter().take_while(is_unicode).count();
     if count > 0 {
         let (sequences, rest) = text.split_at(count * UNICODE_ESCAPE_BYTES);
         let mut decoded = String::new();

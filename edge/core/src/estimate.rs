@@ -102,7 +102,7 @@ impl Ratio {
 
     /// `value` times the ratio, rounded to nearest; `None` with too few samples.
     fn scale(&self, value: u64) -> Option<Tokens> {
-        let basis = Some(u128::from(self.basis)).filter(|_| self.samples >= MIN_SAMPLES)?;
+        let basis = (self.samples >= MIN_SAMPLES).then_some(u128::from(self.basis))?;
         let scaled = (u128::from(value) * u128::from(self.reported) + basis / 2).checked_div(basis)?;
         Some(Tokens(u64::try_from(scaled).unwrap_or(u64::MAX)))
     }

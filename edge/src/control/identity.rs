@@ -48,7 +48,7 @@ impl ControlClient {
     async fn follow_advertised_name(&self) -> Infallible {
         let name = &self.options.advertise;
         if name.address().is_some() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         let mut was_failing = false;
         loop {

@@ -9,7 +9,6 @@ use arc_swap::ArcSwapOption;
 use base::WallMs;
 use bytes::Bytes;
 use runtime::{Host, StopToken};
-use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, version};
@@ -129,13 +128,14 @@ impl ListenerCertificate {
     pub(super) fn replace(&self, chain: &str, key: &str) -> bool {
         let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
         let pair = chain.zip(PrivateKeyDer::from_pem_slice(key.as_bytes()).ok());
-        let certified = pair.and_then(|(chain, key)| CertifiedKey::from_der(chain, key, &provider()).ok());
+        let certified = pair
+            .and_then(|(chain, key)| CertifiedKey::from_der(chain, key, &runtime::crypto_provider()).ok());
         certified.map(|certified| self.0.store(Some(Arc::new(certified)))).is_some()
     }
 
     /// TLS over TCP: HTTP/2 or HTTP/1.1, chosen by ALPN.
     pub(crate) fn tcp_config(&self, clients: &ClientSettings) -> Result<ServerConfig, rustls::Error> {
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let mut config = ServerConfig::builder_with_provider(runtime::crypto_provider())
             .with_protocol_versions(&[&version::TLS13, &version::TLS12])?
             .with_client_cert_verifier(client_certificate::verifier(clients.certificates))
             .with_cert_resolver(Arc::new(self.clone()));
@@ -145,7 +145,7 @@ impl ListenerCertificate {
 
     /// TLS for QUIC: HTTP/3, without early data, because a replayed call would be billed twice.
     pub(crate) fn quic_config(&self, clients: &ClientSettings) -> Result<ServerConfig, rustls::Error> {
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let mut config = ServerConfig::builder_with_provider(runtime::crypto_provider())
             .with_protocol_versions(&[&version::TLS13])?
             .with_client_cert_verifier(client_certificate::verifier(clients.certificates))
             .with_cert_resolver(Arc::new(self.clone()));
@@ -166,10 +166,6 @@ impl ResolvesServerCert for ListenerCertificate {
 /// The [`TlsError`] that the start would report.
 pub async fn check_tls_files(host: &Host, files: &TlsFiles) -> Result<(), TlsError> {
     certified(files, &read(host, files).await?).map(drop)
-}
-
-pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 async fn read(host: &Host, files: &TlsFiles) -> Result<(Bytes, Bytes), TlsError> {
@@ -195,7 +191,7 @@ fn certified(files: &TlsFiles, (chain, key): &(Bytes, Bytes)) -> Result<Certifie
     if chain.is_empty() {
         return Err(TlsError::Pem { path: files.certificate.clone(), wanted: "certificates" });
     }
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|source| TlsError::Pair {
+    CertifiedKey::from_der(chain, key, &runtime::crypto_provider()).map_err(|source| TlsError::Pair {
         certificate: files.certificate.clone(),
         key: files.key.clone(),
         source,

@@ -18,8 +18,6 @@ use wire::catalog::policy::TenantPolicy;
 use wire::catalog::policy::certificates::{CertificateTrust, certificate_key};
 use x509_parser::extensions::GeneralName;
 
-use super::certificate::provider;
-
 /// Limits on the chain that a connection retains, and so on the signatures that one verification checks.
 const MAX_CHAIN_LENGTH: usize = 4;
 const MAX_CHAIN_BYTES: usize = 16 * 1024;
@@ -141,7 +139,8 @@ impl ClientCertificate {
             trust.authorities.iter().map(|der| CertificateDer::from(der.as_slice())),
         );
         let now = UnixTime::since_unix_epoch(Duration::from_millis(now.as_millis()));
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), runtime::crypto_provider()).build();
         verifier
             .is_ok_and(|verifier| verifier.verify_client_cert(&self.leaf, &self.intermediates, now).is_ok())
     }
@@ -154,7 +153,7 @@ struct PossessionVerifier(WebPkiSupportedAlgorithms);
 /// The verifier of a listener's handshakes.
 pub(super) fn verifier(asks_for_certificate: bool) -> Arc<dyn ClientCertVerifier> {
     if asks_for_certificate {
-        Arc::new(PossessionVerifier(provider().signature_verification_algorithms))
+        Arc::new(PossessionVerifier(runtime::crypto_provider().signature_verification_algorithms))
     } else {
         WebPkiClientVerifier::no_client_auth()
     }

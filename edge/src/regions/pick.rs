@@ -44,7 +44,7 @@ pub(crate) struct SteeringContext {
     priority: Priority,
     preferences: SteeringPreferences,
     /// Models whose demand already includes this call.
-    counted: SmallVec<[usize; 2]>,
+    counted: SmallVec<usize, 2>,
 }
 
 /// An attempt, with the router decision that chose it.

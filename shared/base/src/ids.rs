@@ -150,20 +150,35 @@ const PLAIN: fn(char) -> bool = |c| c.is_ascii_alphanumeric() || matches!(c, '-'
 
 name!(
     /// A name an operator gave to an app, provider, group, budget or node.
-    Name, 63, "^[A-Za-z0-9._-]+$", "ASCII letters, digits, '-', '_' and '.'", PLAIN
+    Name,
+    63,
+    "^[A-Za-z0-9._-]+$",
+    "ASCII letters, digits, '-', '_' and '.'",
+    PLAIN
 );
 name!(
     /// A tenant's name. After the tenant's deletion, another may take it.
-    TenantName, 63, "^[A-Za-z0-9._-]+$", "ASCII letters, digits, '-', '_' and '.'", PLAIN
+    TenantName,
+    63,
+    "^[A-Za-z0-9._-]+$",
+    "ASCII letters, digits, '-', '_' and '.'",
+    PLAIN
 );
 name!(
     /// A region's name, as in node certificates.
-    RegionName, 31, "^[A-Za-z0-9._-]+$", "ASCII letters, digits, '-', '_' and '.'", PLAIN
+    RegionName,
+    31,
+    "^[A-Za-z0-9._-]+$",
+    "ASCII letters, digits, '-', '_' and '.'",
+    PLAIN
 );
 name!(
     /// A name that clients can request: a physical model, an alias, a route or a capability group. A name that ends
     /// with `*` is a pattern; see [`crate::wildcard`].
-    ModelName, 127, "^[A-Za-z0-9._:/@+-]*[*]?$", "ASCII letters, digits and any of -_.:/@+",
+    ModelName,
+    127,
+    "^[A-Za-z0-9._:/@+-]*[*]?$",
+    "ASCII letters, digits and any of -_.:/@+",
     |c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '/' | '@' | '+'),
     crate::wildcard::WILDCARD
 );

@@ -70,7 +70,7 @@ fn sha256(text: &str) -> Option<Digest> {
     let digits =
         text.strip_prefix("sha256:").filter(|digits| digits.len() == DIGEST_HEX_LEN && digits.is_ascii())?;
     let mut digest = Digest::default();
-    for (byte, pair) in digest.iter_mut().zip(digits.as_bytes().chunks_exact(2)) {
+    for (byte, pair) in digest.iter_mut().zip(digits.as_bytes().as_chunks::<2>().0) {
         let pair = std::str::from_utf8(pair).ok().filter(|pair| !pair.starts_with('+'))?;
         *byte = u8::from_str_radix(pair, 16).ok()?;
     }

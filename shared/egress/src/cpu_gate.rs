@@ -107,7 +107,7 @@ impl CpuGate {
     pub fn try_pass(&self) -> bool {
         let Some((state, _pacer)) = &self.0 else { return true };
         let before =
-            state.credits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            state.credits.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if matches!(before, Ok(1 | LOW_CREDITS)) {
             state.exhausted.notify_one();
         }

@@ -41,7 +41,7 @@ impl FairSemaphore {
     }
 
     fn take(&self) -> bool {
-        self.free.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |free| free.checked_sub(1)).is_ok()
+        self.free.try_update(Ordering::SeqCst, Ordering::SeqCst, |free| free.checked_sub(1)).is_ok()
     }
 
     fn dispatch(self: &Arc<Self>) {

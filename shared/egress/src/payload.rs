@@ -134,7 +134,6 @@ impl Payload {
     }
 
     /// Reads the body from the start.
-    #[must_use]
     pub fn chunks(&self) -> ChunkStream {
         match &self.kind {
             PayloadKind::Buffered(bytes) => stream::iter([Ok(bytes.clone())]).boxed(),

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use ring::hmac;
 use runtime::{Host, Lock, StopToken};
 use rustls::RootCertStore;
-use rustls::crypto::ring as provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -412,7 +411,7 @@ impl Keyring {
         let intermediates = intermediates.to_vec();
         let identity = NodeIdentity::from_certificate(&leaf)?;
         let expires = describe(&leaf)?.expires;
-        let provider = Arc::new(provider::default_provider());
+        let provider = runtime::crypto_provider();
         let certified = CertifiedKey::from_der(chain, key.clone_key(), &provider)
             .map_err(|error| CredentialsError::Key(error.to_string()))?;
         let roots = Arc::new(roots);

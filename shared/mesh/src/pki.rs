@@ -161,7 +161,7 @@ pub fn is_signed_by(certificate: &CertificateDer<'_>, authorities: &str, now: Wa
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(first_certificate(authorities).ok());
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.as_millis()));
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = runtime::crypto_provider().signature_verification_algorithms.all;
     ParsedCertificate::try_from(certificate)
         .and_then(|parsed| verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms))
         .is_ok()

@@ -11,7 +11,7 @@ use ring::hkdf;
 use runtime::Host;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{CryptoProvider, ring as provider, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
@@ -36,7 +36,7 @@ pub fn client_config(
     expect: &ExpectedPeer,
     alpn: &[&[u8]],
 ) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(provider::default_provider());
+    let provider = runtime::crypto_provider();
     let verifier = ServerIdentityVerifier {
         trust: Trust::Credentials(credentials.clone()),
         expect: expect.clone(),
@@ -77,7 +77,7 @@ fn config_without_certificate(
     trust: Trust,
     alpn: &[&[u8]],
 ) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(provider::default_provider());
+    let provider = runtime::crypto_provider();
     let expect = ExpectedPeer::role(Role::Central);
     let verifier = ServerIdentityVerifier { trust, expect, provider: provider.clone() };
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(HostTime(host.clone())))
@@ -121,7 +121,7 @@ fn build_server_config(
     alpn: &[&[u8]],
     is_optional: bool,
 ) -> Result<ServerConfig, rustls::Error> {
-    let provider = Arc::new(provider::default_provider());
+    let provider = runtime::crypto_provider();
     let verifier = ClientIdentityVerifier {
         credentials: credentials.clone(),
         roles,

@@ -5,6 +5,7 @@
 //! central may use the operating system's clock, sockets, files or entropy directly; the lints in `.clippy.toml`
 //! enforce that.
 
+mod crypto;
 mod disk;
 mod disk_stall;
 mod environment;
@@ -28,6 +29,7 @@ mod text;
 mod wake;
 mod work;
 
+pub use crypto::crypto_provider;
 pub use disk::{Disk, DiskFile, DiskLock, OpenMode, write_atomic};
 pub use disk_stall::{DISK_STALL_THRESHOLD, WriteGuard};
 pub use environment::Environment;

@@ -2,10 +2,10 @@
 
 mod queue;
 
+use tracing::subscriber::{SetGlobalDefaultError, set_global_default};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
-use tracing_subscriber::util::TryInitError;
 
 use queue::LogQueue;
 
@@ -31,7 +31,7 @@ pub enum LogError {
     },
     /// Logging was already initialized.
     #[error("logs are already set up")]
-    AlreadyInitialized(#[from] TryInitError),
+    AlreadyInitialized(#[from] SetGlobalDefaultError),
     /// The writer thread could not be spawned.
     #[error("cannot start the thread that writes logs")]
     Thread(#[from] std::io::Error),
@@ -69,9 +69,11 @@ pub fn init(format: Format, filter: &str) -> Result<LogGuard, LogError> {
         |lines| tracing::warn!(lines, "logs were dropped: standard error was read too slowly");
     let queue = LogQueue::start(std::io::stderr(), report_dropped)?;
     let registry = tracing_subscriber::registry().with(filter);
+    // Tests build tracing-subscriber with more features. Its defaults would then add colors and the records of `log`.
+    let layer = fmt::layer().with_ansi(false).with_writer(queue.clone());
     match format {
-        Format::Text => registry.with(fmt::layer().with_writer(queue.clone())).try_init()?,
-        Format::Json => registry.with(fmt::layer().json().with_writer(queue.clone())).try_init()?,
+        Format::Text => set_global_default(registry.with(layer))?,
+        Format::Json => set_global_default(registry.with(layer.json()))?,
     }
     Ok(LogGuard(queue))
 }

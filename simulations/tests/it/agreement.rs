@@ -154,8 +154,8 @@ fn members_change_whoever_leads() {
             let member = group.member(leader);
             let sleeper = world.clone();
             let around = async move {
-                for turn in 0.. {
-                    drop(member.change_members(MemberChange::Transfer(number(turn % 3))).await);
+                for turn in (0..3).cycle() {
+                    drop(member.change_members(MemberChange::Transfer(number(turn))).await);
                     sleeper.sleep(500 * MS).await;
                 }
             };

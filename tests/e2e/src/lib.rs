@@ -1,9 +1,6 @@
 //! Shared code for end-to-end tests: starts a mesh of real processes and calls it as a client.
 
-#![expect(clippy::unwrap_used, reason = "a failure here is the failure of the test that called")]
-#![expect(clippy::panic, reason = "a failure here is the failure of the test that called")]
 #![expect(clippy::unwrap_in_result, reason = "a failure here is the failure of the test that called")]
-#![expect(clippy::indexing_slicing, reason = "a failure here is the failure of the test that called")]
 #![expect(
     clippy::disallowed_methods,
     reason = "callers and harness stand outside every node, on the operating system"

@@ -39,7 +39,6 @@ enum LoadCommand {
 }
 
 /// The whole program.
-#[must_use]
 pub fn main() -> ExitCode {
     let cli = LoadCli::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

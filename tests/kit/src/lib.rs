@@ -3,13 +3,7 @@
 //!
 //! Handlers, bodies and futures are boxed, so that hyper is compiled here and not again in each test binary.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    clippy::missing_panics_doc,
-    reason = "a failure here is the failure of the test that called"
-)]
+#![expect(clippy::missing_panics_doc, reason = "a failure here is the failure of the test that called")]
 
 pub mod body;
 pub mod bucket;

@@ -13,7 +13,7 @@ python=$REAL_HOME/venv-agents/bin/python
 
 install() {
     venv agents openai-agents langchain langchain-openai openai anthropic google-genai botocore pyyaml pyjwt cryptography
-    from_conda node nodejs=20
+    require_node
     from_npm "$node_agents" "$here/node/package.json"
     cp "$here"/node/* "$node_agents"
 }

@@ -5,7 +5,7 @@
 OIDC_DIR=$REAL_HOME/node-oidc
 
 install_oidc() {
-    from_conda node nodejs=22
+    require_node
     from_npm "$OIDC_DIR" "$PEERS/oidc/package.json"
     cp "$PEERS/oidc/provider.mjs" "$OIDC_DIR"
 }

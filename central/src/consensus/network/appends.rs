@@ -8,13 +8,12 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
 use mesh::{FrameReceiver, FrameSender, MeshError};
 use openraft::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, StreamAppendResult};
 use runtime::Elapsed;
 use wire::frame::FrameKind;
 
 use super::{RaftClient, RaftRpcError, remote_error, unreachable};
 use crate::consensus::protocol::{RaftRequest, RaftResponse};
-use crate::consensus::timing::APPEND_TIMEOUT;
 use crate::consensus::types::Types;
 
 /// Maximum number of requests without a response.
@@ -47,7 +46,7 @@ pub(super) fn stream<'s, S>(
     peer: &'s RaftClient,
     open_timeout: Duration,
     input: S,
-) -> BoxStream<'s, Result<AppendReply, RaftRpcError>>
+) -> BoxStream<'s, Result<AppendResult<Types>, RaftRpcError>>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
@@ -67,7 +66,7 @@ where
             Ok(Some(reply)) => {
                 // A rejection ends the session and invalidates the requests sent after it.
                 let going_on = reply.is_ok().then_some(session);
-                Some((Ok(reply), going_on))
+                Some((Ok(reply.map_err(AppendError::from)), going_on))
             }
             Ok(None) => None,
             Err(error) => Some((Err(error), None)),
@@ -120,9 +119,10 @@ where
         if self.in_flight == 0 {
             return Ok(either.await);
         }
-        let remaining = (self.waiting_since + APPEND_TIMEOUT).since(self.peer.network.host.now());
+        let timeout = self.peer.class.append_timeout();
+        let remaining = (self.waiting_since + timeout).since(self.peer.network.host.now());
         let step = self.peer.network.host.timeout(remaining, either).await;
-        step.map_err(|Elapsed| self.peer.timeout_error(RPCTypes::AppendEntries, APPEND_TIMEOUT))
+        step.map_err(|Elapsed| self.peer.timeout_error(RPCTypes::AppendEntries, timeout))
     }
 
     async fn send(&mut self, request: &AppendEntriesRequest<Types>) -> Result<(), RaftRpcError> {
@@ -140,6 +140,6 @@ where
             }
         };
         let sending = stream.0.send(FrameKind::RPC_REQUEST, request);
-        self.peer.with_timeout(APPEND_TIMEOUT, RPCTypes::AppendEntries, sending).await
+        self.peer.with_timeout(self.peer.class.append_timeout(), RPCTypes::AppendEntries, sending).await
     }
 }

@@ -1,6 +1,7 @@
-//! Tests leadership transfer to a member that misses some of the requests.
+//! Tests requests to a member that misses some of them.
 
 use base::{NodeId, Role};
+use futures_util::{StreamExt as _, stream};
 use mesh::{ConnectionPurpose, MeshEndpoint, NodeCredentials, pki};
 use wire::control::NodeAddr;
 
@@ -17,6 +18,19 @@ async fn a_member_that_the_first_order_never_reached_hears_the_next() {
     assert!(matches!(agreed, Ok(Ok(()))), "{agreed:?}");
     let (orders, last) = heard.await.unwrap();
     assert_eq!((orders, last), (2, format!("{request:?}")));
+}
+
+#[tokio::test]
+async fn an_unanswered_heartbeat_ends_at_its_own_timeout() {
+    let members = MemberPair::new();
+    let peer = members.network().peer(2, &MemberAddr(members.second.clone()), StreamClass::Heartbeat);
+    let vote = Vote::new_committed(3, 1);
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    let mut replies = appends::stream(&peer, APPEND_TIMEOUT, stream::iter([heartbeat]));
+    let (reply, _silent) = tokio::join!(replies.next(), members.listening.accept());
+    let Some(Err(RPCError::Timeout(timeout))) = reply else { panic!("{reply:?}") };
+    assert_eq!(timeout.timeout, HEARTBEAT_TIMEOUT);
 }
 
 /// Two members, the second played by the test.

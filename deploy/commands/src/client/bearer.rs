@@ -50,7 +50,7 @@ impl AdminClient {
             let system = host.environment().authorities().iter();
             roots.add_parsable_certificates(system.map(|der| CertificateDer::from(der.as_ref())));
         }
-        let by_name = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let by_name = ClientConfig::builder_with_provider(runtime::crypto_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(CliError::local)?
             .with_root_certificates(roots)

@@ -32,7 +32,7 @@ pub(super) struct Allowance {
 impl Allowance {
     /// Takes all of `amount` or nothing, and returns whether it succeeded.
     pub(super) fn take(&self, amount: Amount) -> bool {
-        self.left.fetch_update(AcqRel, Acquire, |left| left.checked_sub(amount.0)).is_ok()
+        self.left.try_update(AcqRel, Acquire, |left| left.checked_sub(amount.0)).is_ok()
     }
 
     /// Records a hold as demand. Returns whether the ceiling may need to be raised.

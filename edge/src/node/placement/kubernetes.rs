@@ -117,7 +117,7 @@ impl PlacementAgent {
     /// Retires replicas whose pods were removed or evicted, before another pod gets the address.
     pub(super) async fn watch_pods(&self) -> Infallible {
         let PlacementDriver::Kubernetes(cluster) = &self.config.driver else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         };
         loop {
             self.edge.host.sleep(POD_CHECK_INTERVAL).await;

@@ -85,7 +85,7 @@ fn missing_settings(lacks: MissingBounds) -> String {
 /// The models that are left, each with a `T`: nothing at first, and later the call's [`CostBound`] there.
 #[derive(Debug)]
 pub(crate) struct Candidates<'a, T = ()> {
-    left: SmallVec<[(Destination<'a>, T); 1]>,
+    left: SmallVec<(Destination<'a>, T), 1>,
     trace: &'a RouteTrace,
 }
 
@@ -123,7 +123,7 @@ impl<'a, T> Candidates<'a, T> {
 
 impl<'a> Candidates<'a> {
     pub(super) fn only(destination: Destination<'a>, trace: &'a RouteTrace) -> Self {
-        Self { left: SmallVec::from_buf([(destination, ())]), trace }
+        Self { left: SmallVec::from([(destination, ())]), trace }
     }
 }
 
@@ -142,7 +142,7 @@ fn permitted<'a>(
     let sender = context.sender();
     let trace = context.trace;
     let gate = resolved_route.substitute_gate();
-    let mut left = SmallVec::<[_; 1]>::new();
+    let mut left = SmallVec::<_, 1>::new();
     let mut furthest = None::<Denial>;
     let mut is_in_scenario = false;
     for model in resolved_route.candidates() {

@@ -387,8 +387,7 @@ fn parse_page(root: &str, xml: &[u8], all: &mut Vec<ListedObject>) -> io::Result
     let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(xml))
         .map_err(|_invalid| unavailable("the store's listing is not that of S3's ListObjectsV2"))?;
     for object in page.contents {
-        let modified = object.last_modified.and_then(|time| time.parse::<Timestamp>().ok());
-        let modified = modified.and_then(|time| u64::try_from(time.as_millisecond()).ok());
+        let modified = object.last_modified.and_then(|time| u64::try_from(time.as_millisecond()).ok());
         let Some(key) = object.key.strip_prefix(root) else { continue };
         all.push(ListedObject {
             key: key.to_owned(),

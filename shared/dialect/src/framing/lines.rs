@@ -39,5 +39,5 @@ impl LineSplitter {
 /// Writes JSON as one terminated line. A line break in JSON can only be whitespace, so it is replaced by a space.
 #[must_use]
 pub fn line(json: &[u8]) -> bytes::Bytes {
-    json.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }).chain([b'\n']).collect()
+    json.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }).chain(*b"\n").collect()
 }

@@ -148,7 +148,7 @@ fn vector(encoded: EncodedVector) -> Option<Vec<f32>> {
         EncodedVector::Numbers(numbers) => numbers,
         EncodedVector::Text(text) => {
             let bytes = STANDARD.decode(text).ok().filter(|bytes| bytes.len() % 4 == 0)?;
-            bytes.chunks_exact(4).filter_map(|four| four.try_into().ok().map(f32::from_le_bytes)).collect()
+            bytes.as_chunks().0.iter().copied().map(f32::from_le_bytes).collect()
         }
     };
     numbers.iter().all(|number| number.is_finite()).then_some(numbers)

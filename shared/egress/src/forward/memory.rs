@@ -140,7 +140,7 @@ impl MemoryReservation {
     fn grow_to(&mut self, total: usize) -> Result<(), MemoryFullError> {
         let Some(more) = total.checked_sub(self.bytes).filter(|more| *more > 0) else { return Ok(()) };
         let grown = |held| self.used_after_growth(held, total);
-        let taken = self.budget.inner.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown);
+        let taken = self.budget.inner.held.try_update(Ordering::Relaxed, Ordering::Relaxed, grown);
         taken.map_err(|_held| MemoryFullError)?;
         if let Some(tenant) = &self.budget.tenant {
             tenant.fetch_add(more, Ordering::Relaxed);

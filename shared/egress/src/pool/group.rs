@@ -111,7 +111,7 @@ impl InstanceGroup {
         now: Mono,
     ) -> Option<SlotResult> {
         let mut replicas = self.replicas.lock();
-        let mut free = SmallVec::<[_; 8]>::new();
+        let mut free = SmallVec::<_, 8>::new();
         let mut best = None::<Availability>;
         let mut blocked = None::<KeyBlock>;
         let mut due = None::<&Arc<UpstreamInstance>>;

@@ -177,7 +177,6 @@ impl<'a> HttpCall<'a> {
     ///
     /// # Errors
     /// [`FetchError`] if no complete response arrives.
-    #[must_use]
     pub fn send(self) -> BoxFuture<'a, Result<Response<Bytes>, FetchError>> {
         let Self { target, sender } = self;
         Box::pin(async move {

@@ -114,7 +114,8 @@ impl Proxy {
         if user_info.split_once("://").map_or(user_info, |(_scheme, rest)| rest).contains(['/', '?', '#']) {
             return None;
         }
-        let parsed = Matcher::builder().all(url).build().intercept(&Uri::from_static("http://any"))?;
+        let parsed =
+            Matcher::builder().all(url).build_strict().ok()?.intercept(&Uri::from_static("http://any"))?;
         Some(Self {
             origin: parsed.uri().to_string().parse().ok()?,
             authorization: parsed.basic_auth().cloned(),
@@ -220,7 +221,7 @@ fn is_excluded(environment: &Environment, target: &Origin) -> bool {
             if entry.parse::<IpAddr>().is_ok() { entry } else { entry.strip_suffix(&port).unwrap_or(entry) };
         hosts.push(host.trim_start_matches('*').trim_matches(['[', ']']));
     }
-    let matcher = Matcher::builder().all("http://any").no(hosts.join(",")).build();
+    let matcher = Matcher::builder().all("http://any").no(hosts.join(",")).build_lossy();
     format!("http://{}", target.address()).parse().is_ok_and(|uri| matcher.intercept(&uri).is_none())
 }
 

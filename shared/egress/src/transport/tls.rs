@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use runtime::{ByteStream, Host};
-use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -38,7 +37,7 @@ impl UpstreamTls {
             let certificate = certificate.map_err(|error| TlsConfigError(error.to_string()))?;
             roots.add(certificate).map_err(|error| TlsConfigError(error.to_string()))?;
         }
-        let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ClientConfig::builder_with_provider(runtime::crypto_provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsConfigError(error.to_string()))?
             .with_root_certificates(roots)

@@ -107,7 +107,7 @@ impl Write for LineWriter<'_> {
         let LogQueue { entries, counters } = self.queue;
         let limit = if self.is_audit { 2 * MAX_QUEUED_BYTES } else { MAX_QUEUED_BYTES };
         let enter = |waiting: usize| waiting.checked_add(line.len()).filter(|then| *then <= limit);
-        let fits = counters.waiting.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).is_ok();
+        let fits = counters.waiting.try_update(Ordering::Relaxed, Ordering::Relaxed, enter).is_ok();
         if !fits || entries.send(LogQueueItem::Line(line.to_vec())).is_err() {
             counters.dropped.fetch_add(1, Ordering::Relaxed);
         } else if self.is_audit {
@@ -156,7 +156,7 @@ mod tests {
         for letter in *b"abcdefg" {
             queue.make_writer().write_all(&line(letter)).unwrap();
         }
-        let logs = tracing_subscriber::fmt().with_writer(queue).finish();
+        let logs = tracing_subscriber::fmt().with_ansi(false).with_writer(queue).finish();
         tracing::subscriber::with_default(logs, || {
             tracing::info!("usual");
             tracing::info!(target: "audit", "kept");

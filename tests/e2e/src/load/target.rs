@@ -100,7 +100,7 @@ impl CallerArgs {
         for certificate in CertificateDer::pem_reader_iter(&mut BufReader::new(File::open(path)?)) {
             roots.add(certificate?)?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = runtime::crypto_provider();
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

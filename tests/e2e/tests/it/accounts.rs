@@ -1,8 +1,6 @@
 //! Conversations and encrypted items stay with their provider account, at an edge that calls the provider itself and at
 //! those that use central's relay.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

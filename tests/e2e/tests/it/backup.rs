@@ -1,7 +1,5 @@
 //! The disaster drill with real processes: back up under load, destroy all of central, restore and grow again.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 #![expect(clippy::disallowed_methods, reason = "the drill deletes and damages real files")]
 
 use std::collections::BTreeSet;

@@ -1,10 +1,6 @@
 //! A strict budget under a thousand parallel calls from three regions: never overspent, used to the last unit, and the
 //! ledger sums exactly.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::panic, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 

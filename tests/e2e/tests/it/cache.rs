@@ -1,7 +1,5 @@
 //! The response cache in a mesh of real processes, through the command line.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-
 use serde_json::{Value, json};
 use test_kit::TestResponse;
 use tests::configure::TenantConfig;

@@ -3,8 +3,6 @@
 //!
 //! With `--nocapture` it prints how long each took, and `.ci/full` judges the target of a second.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 #![expect(clippy::print_stdout, reason = "how long it took is a result")]
 
 use std::time::Duration;

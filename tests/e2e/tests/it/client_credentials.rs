@@ -1,7 +1,5 @@
 //! Clients' own credentials at three edges, of which one calls the providers directly.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-
 use std::sync::Arc;
 
 use bytes::Bytes;

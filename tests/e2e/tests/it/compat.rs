@@ -1,8 +1,5 @@
 //! Tests that current nodes open the data directories written by a release (`tests/compat`).
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 mod bucket;
 mod refresh;
 mod releases;

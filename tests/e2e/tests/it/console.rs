@@ -1,8 +1,5 @@
 //! Tests the console of a whole mesh: one session at every central node, and the playground's relay to an edge.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use bytes::Bytes;
 use serde_json::{Value, json};
 use test_kit::TestResponse;

@@ -1,8 +1,5 @@
 //! Tests an edge that is killed with requests in flight: the crash charge, its visibility and its refund.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use serde_json::{Value, json};
 use tests::client::post;
 use tests::configure::TenantConfig;

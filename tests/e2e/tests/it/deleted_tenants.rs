@@ -1,8 +1,6 @@
 //! In a mesh of real processes, a later tenant of a name gets no record or response of the earlier one, even if it has
 //! the same app, key and secret.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-
 use serde_json::{Value, json};
 use tests::client::{TestClient, get, post};
 use tests::configure::TenantConfig;

@@ -1,9 +1,6 @@
 //! Tests OpenAI clients with Anthropic models (through central) and Gemini models (through another region): responses,
 //! tools and streams arrive in the client's API, and receipts are exact to the nano-dollar.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use serde_json::{Value, json};
 use test_kit::TestResponse;
 use tests::client::TestClient;

@@ -1,7 +1,6 @@
 //! Tests providers and authenticated replicas that edges call directly, and relaying through a central node that has no
 //! quorum.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::disallowed_methods, reason = "the tests look at the nodes' files")]
 
 use std::path::PathBuf;

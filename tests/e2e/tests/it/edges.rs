@@ -1,8 +1,5 @@
 //! Tests edge processes: one that starts while all of central is unavailable, and two that share a certificate.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use std::time::Duration;
 
 use runtime::Host;

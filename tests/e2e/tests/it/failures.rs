@@ -1,10 +1,6 @@
 //! Kills processes with SIGKILL under load: a model server, a follower, the leader, all of central, and an edge. Calls
 //! that have no first byte yet fail over, and the ledger balances throughout.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-#![expect(clippy::panic, reason = "a helper's failure is the test's failure")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -1,9 +1,6 @@
 //! Tests every known upstream fault behind a real mesh. Clients get the same result whether the upstream is in their
 //! edge's region, in a peer region or behind central.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use std::fmt::Write as _;
 
 use futures_util::future::join_all;

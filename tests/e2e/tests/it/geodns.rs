@@ -1,8 +1,6 @@
 //! Tests an edge as a name server with real processes: DNS answers follow load, failure, recovery and draining, even
 //! without central.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-
 use geo::testing::{country, database};
 use runtime::Host;
 use tests::mesh::{self, Mesh};

@@ -1,8 +1,5 @@
 //! Tests calls under several budgets (key, scenario and model), and a budget with a sliding window.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use runtime::Host;
 use serde_json::{Value, json};
 use test_kit::TestResponse;

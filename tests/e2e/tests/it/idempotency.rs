@@ -1,9 +1,6 @@
 //! Tests one idempotency key at three edges: one upstream call, one receipt and the same response everywhere. Also
 //! tests the behaviour while central is unavailable.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Request, StatusCode};

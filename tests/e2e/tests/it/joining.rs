@@ -1,6 +1,5 @@
 //! Tests tokens, `portolan nodes join` and the revocation of an operator from the command line, against real processes.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::disallowed_methods, reason = "operators stand outside every node, on the operating system")]
 
 use std::path::Path;

@@ -1,9 +1,6 @@
 //! Tests graceful shutdown (SIGTERM) during streaming: calls in progress complete, new calls fail over before their
 //! first byte, and the process exits successfully.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;

@@ -1,8 +1,6 @@
 //! Tests fair queueing: calls of two tenants from two edges wait for one model server, and the tenants get its slots in
 //! turn.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-
 use runtime::{Host, Task};
 use serde_json::{Value, json};
 use tests::client::{get, post};

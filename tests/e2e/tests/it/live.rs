@@ -1,8 +1,5 @@
 //! Tests the live view of a mesh under demo traffic, through the loss of a region and of central's majority.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use serde_json::Value;
 use tests::client::{TestClient, get};
 use tests::mesh::{Mesh, kill};

@@ -1,9 +1,6 @@
 //! Tests an edge that dies and is written off by an operator: other edges spend the remaining budget, and nothing is
 //! charged twice if the edge returns. Also tests that a correction is applied once.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use serde_json::{Value, json};
 use tests::configure::TenantConfig;
 use tests::mesh::{self, Mesh};

@@ -1,9 +1,6 @@
 //! Tests membership changes from the command line with real processes, under writes: central grows to five members,
 //! replaces a permanently lost one, and shrinks.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use serde_json::Value;
 use tests::configure::TenantConfig;
 use tests::mesh::{Mesh, kill};

@@ -1,7 +1,5 @@
 //! Tests the metrics by provider, whether an edge calls it or central relays to it, and the metrics by budget.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-
 use serde_json::{Value, json};
 use tests::client::{get, post};
 use tests::configure::TenantConfig;

@@ -1,9 +1,6 @@
 //! Tests Anthropic and Gemini clients with OpenAI-compatible upstreams in the edge's region, in a peer region and at a
 //! provider. Each call produces exactly one receipt with its usage.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};

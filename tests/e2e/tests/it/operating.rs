@@ -1,9 +1,6 @@
 //! Tests the operator commands of `portolan` (plan, apply, get, rollback, status, usage and key revocation), their
 //! output and their exit codes.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::panic, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 #![expect(clippy::disallowed_methods, reason = "operators stand outside every node, on the operating system")]
 
 use std::process::Output;

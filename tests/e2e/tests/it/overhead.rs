@@ -1,9 +1,6 @@
 //! Tests attempts that a provider processes but whose responses never arrive. The provider's budgets pay for each and
 //! are not overspent by retries; clients pay only for the attempt that answered.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use serde_json::{Value, json};
 use test_kit::TestResponse;
 use tests::configure::TenantConfig;

@@ -1,7 +1,5 @@
 //! Tests regions with real processes: operator orders, residency, signals, and placement with each driver.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
-
 mod placement;
 mod server;
 mod steering;

@@ -1,8 +1,5 @@
 //! The request search and captures in a mesh of real processes, through the command line.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use geo::testing::{country, database};
 use runtime::Host;
 use serde_json::{Value, json};

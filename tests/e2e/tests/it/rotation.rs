@@ -1,7 +1,6 @@
 //! Tests rotating the CA and every certificate under load: no process restarts, no call fails, and afterwards
 //! certificates from the old CA are rejected.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::disallowed_methods, reason = "operators stand outside every node, on the operating system")]
 
 use std::path::{Path, PathBuf};

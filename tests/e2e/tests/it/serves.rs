@@ -1,10 +1,6 @@
 //! Tests that an edge serves calls from its own region, from a peer region, and through central with the provider's
 //! credential, and that each kind of bad input is rejected with its error code.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::panic, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-
 use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::Full;

@@ -1,7 +1,5 @@
 //! The edges of a region share limits and cached responses, and those of all regions share a limit of the mesh.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-
 use std::cell::Cell;
 
 use serde_json::json;

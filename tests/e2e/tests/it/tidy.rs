@@ -2,7 +2,6 @@
 //! the documentation lists everything the code offers.
 
 #![expect(clippy::disallowed_methods, reason = "these tests read the project's own files")]
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,7 +1,5 @@
 //! Tests with real processes: memory use during a 100 MB upload, and the failures that a batch survives.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-
 use std::io::Write as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,7 +45,6 @@ async fn large_upload(mesh: &Mesh, key: &str, model: &str) {
     assert!(grown.iter().all(|kib| *kib < 20_000), "{grown:?}");
 }
 
-#[expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 async fn killed_batch(mesh: &mut Mesh, key: &str, asked: watch::Receiver<Vec<String>>) {
     let inputs: Vec<_> = (0..30)
         .map(|nth| format!("{}-{nth:02}", if (5..13).contains(&nth) { "hang" } else { "say" }))

@@ -1,7 +1,6 @@
 //! Tests `portolan up --upstream URL`: a real server as a provider behind central, and the errors for a misconfigured
 //! one.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(
     clippy::disallowed_methods,
     reason = "a server beside the mesh is a process of the operating system"

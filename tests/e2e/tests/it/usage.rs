@@ -1,9 +1,6 @@
 //! Tests that the usage reported by every central node equals the ledger to the nano-dollar, after one node was killed
 //! with receipts in transit and another lost its store.
 
-#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::panic, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 #![expect(clippy::disallowed_methods, reason = "the test takes a node's file away")]
 
 use std::collections::BTreeSet;

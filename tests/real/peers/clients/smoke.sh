@@ -27,7 +27,7 @@ install_clients() {
     venv clients anthropic google-genai litellm langchain-openai aioquic curl_cffi 'tritonclient[http,grpc]' websockets 'httpx[http2]'
 }
 install_node() {
-    from_conda node nodejs=20
+    require_node
     from_npm "$node_clients" "$clients/node/package.json"
     cp "$clients"/node/* "$node_clients"
 }

@@ -111,8 +111,7 @@ fn find_table(text: &str) -> Option<(&str, u8)> {
         let table = text.get(start..)?;
         let header = table.split(['\n', '\r']).next()?;
         let is_id = |cell: &str| ID_COLUMNS.contains(&column(cell).as_str());
-        let mut delimiters =
-            [b',', b';', b'\t', b'|'].into_iter().filter(|one| header.contains(char::from(*one)));
+        let mut delimiters = b",;\t|".iter().copied().filter(|one| header.contains(char::from(*one)));
         Some((table, delimiters.find(|one| header.split(char::from(*one)).any(is_id))?))
     })
 }

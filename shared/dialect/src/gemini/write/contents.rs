@@ -267,7 +267,7 @@ impl<'a> ContentsWriter<'a, '_> {
         }
         self.calls.insert(id, (self.call_count, name));
         self.call_count += 1;
-        let given = Some(id.as_str()).filter(|_id| !self.target.no_ids);
+        let given = (!self.target.no_ids).then_some(id.as_str());
         let Some(part) = parts::call(given, name, arguments) else {
             let field = self.losses.field_path(ApiFeature::Tools);
             let message = format!("has a call of `{name}` whose arguments are not a JSON object");

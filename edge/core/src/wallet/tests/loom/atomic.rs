@@ -57,7 +57,7 @@ impl AtomicU64 {
         early.unwrap_or(old)
     }
 
-    pub(in crate::wallet) fn fetch_update(
+    pub(in crate::wallet) fn try_update(
         &self,
         set: Ordering,
         fetch: Ordering,
@@ -67,7 +67,7 @@ impl AtomicU64 {
             let old = self.newest();
             return update(old).map(|new| self.swap(new, set)).ok_or(old);
         }
-        either!(self.fetch_update(set, fetch, update))
+        either!(self.try_update(set, fetch, update))
     }
 
     /// Never stale, so that an injected fault shows only when another thread runs between its two steps.
