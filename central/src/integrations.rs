@@ -5,7 +5,6 @@
 
 mod objects;
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,7 +163,7 @@ impl Integrations {
                     if let Some(work) = work {
                         work.await;
                     }
-                    std::future::pending::<Infallible>().await
+                    std::future::pending::<!>().await
                 };
                 let changed = async { changes.wait_for(|next| *select(next) != current).await.is_ok() };
                 let is_changed = tokio::select! {

@@ -290,7 +290,7 @@ impl CentralNode {
     }
 
     /// A future that renews a further certificate of this machine, as the node does its own.
-    pub fn keep_renewed(&self, credentials: NodeCredentials) -> BoxFuture<'static, std::convert::Infallible> {
+    pub fn keep_renewed(&self, credentials: NodeCredentials) -> BoxFuture<'static, !> {
         let issuer = crate::identities::NodeIssuer::new(
             &self.host,
             &self.consensus,

@@ -374,7 +374,7 @@ impl ControlClient {
     }
 
     /// After a start without central, begins to spend the credit recorded in the journal. Expires credit in long outages.
-    async fn manage_offline_credit(&self) -> std::convert::Infallible {
+    async fn manage_offline_credit(&self) -> ! {
         self.host.sleep(JOURNAL_FALLBACK_DELAY).await;
         if self.session.resume_journal() {
             tracing::warn!("central is unavailable; spending the remaining credit recorded in the journal");
@@ -386,7 +386,7 @@ impl ControlClient {
     }
 
     /// Keeps a connection to every central node, for round-trip times and quick failover.
-    async fn maintain_connections(&self) -> std::convert::Infallible {
+    async fn maintain_connections(&self) -> ! {
         let mut next: Mono = self.host.now();
         loop {
             next = next + Duration::from_secs(1);

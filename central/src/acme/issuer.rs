@@ -93,7 +93,7 @@ impl CertificateIssuer {
         }
     }
 
-    async fn lead(&mut self) -> Result<std::convert::Infallible, OrderError> {
+    async fn lead(&mut self) -> Result<!, OrderError> {
         self.wait_for_level().await;
         self.state = AcmeState::clone(&self.consensus.read(ReplicatedState::acme));
         self.reconcile().await?;

@@ -1,6 +1,5 @@
 //! The admin handler that streams a backup.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Extension;
@@ -60,7 +59,7 @@ async fn download(
         drop((turn, chunks));
     }));
     let body = futures_util::stream::poll_fn(move |context| {
-        queue.poll_recv(context).map(|chunk| chunk.map(Ok::<_, Infallible>))
+        queue.poll_recv(context).map(|chunk| chunk.map(Ok::<_, !>))
     });
     Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(body)).into_response())
 }

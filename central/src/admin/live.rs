@@ -1,6 +1,5 @@
 //! Admin handlers of the live view and its problems. They read only this node's state, so they need no majority.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -82,7 +81,7 @@ async fn events(
     let mut queue = subscribed
         .map_err(|full: SubscribeError| AdminError::rate_limited(full.to_string()).with_retry_after(5))?;
     let body = futures_util::stream::poll_fn(move |context| {
-        queue.poll_recv(context).map(|event| event.map(Ok::<_, Infallible>))
+        queue.poll_recv(context).map(|event| event.map(Ok::<_, !>))
     });
     // The last header keeps nginx from buffering the stream.
     let headers =

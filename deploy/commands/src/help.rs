@@ -107,7 +107,7 @@ fn flag_of(command: &Command, field: &str) -> Option<String> {
         "q" => return Some("query".to_owned()),
         "from" => "since",
         "to" => "until",
-        other => other.strip_suffix("_s").unwrap_or(other),
+        other => other.trim_suffix("_s"),
     };
     let find = |id: &str| command.get_arguments().find(|one| one.get_id().as_str() == id);
     let argument = find(field).or_else(|| find(alias))?;

@@ -1,6 +1,5 @@
 //! Handles requests: routing, authentication and token pacing.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -27,7 +26,7 @@ const MAX_BODY: usize = 16 * 1024 * 1024;
 /// The number of streams at which the server reports its imitated KV cache as full.
 const CACHE_STREAMS: f64 = 64.0;
 
-type Body = UnsyncBoxBody<Bytes, Infallible>;
+type Body = UnsyncBoxBody<Bytes, !>;
 
 /// Request handler, shared by all connections.
 #[derive(Debug)]
@@ -60,10 +59,7 @@ impl DemoHandler {
         Self { host, options, streams: AtomicU32::new(0) }
     }
 
-    pub(super) async fn handle(
-        self: Arc<Self>,
-        request: Request<Incoming>,
-    ) -> Result<Response<Body>, Infallible> {
+    pub(super) async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, !> {
         Ok(self
             .dispatch(request)
             .await

@@ -55,7 +55,7 @@ async fn serve(
     endpoint: &EndpointRequest,
     sink: &mut MessageSink,
     messages: &mut SplitStream<UpgradedSocket>,
-) -> Result<std::convert::Infallible, CloseReason> {
+) -> Result<!, CloseReason> {
     let mut reader = MessageReader { endpoint, messages, queued: VecDeque::new() };
     loop {
         let body = tokio::select! {

@@ -44,7 +44,7 @@ pub(super) async fn handle(endpoint: &EndpointRequest, body: RequestBody) -> Han
 }
 
 fn parse(body: &[u8], tenant: &TenantName) -> Result<Feedback, ConversionError> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let body = body.trim_prefix("\u{feff}".as_bytes());
     let fields = Some(body).filter(|body| body.len() <= MAX_BODY_BYTES);
     let fields: Value = fields
         .and_then(|body| serde_json::from_slice(body).ok())

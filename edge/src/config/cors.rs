@@ -29,7 +29,7 @@ fn origin(value: &SettingValue) -> Result<String, String> {
         None if given == "*" => Ok(given),
         Some((scheme, host)) if !scheme.is_empty() && is_host(host) => {
             let default_port = if scheme == "https" { ":443" } else { ":80" };
-            Ok(format!("{scheme}://{}", host.strip_suffix(default_port).unwrap_or(host)))
+            Ok(format!("{scheme}://{}", host.trim_suffix(default_port)))
         }
         _other => Err(format!(
             "{given:?} is not an origin; write a scheme and a host without a path, such as \"https://app.example\""

@@ -1,6 +1,5 @@
 //! Takes the mesh's time from the central node of the session, so that this edge's own clock dates and expires nothing.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use base::{Feature, Only};
@@ -18,7 +17,7 @@ const MAX_ROUND_TRIP: Duration = Duration::from_secs(2);
 /// A clock that is this far off is logged, in seconds.
 const WARNING_S: u64 = 5;
 
-pub(super) async fn follow(host: &Host, connection: &MeshConnection) -> Infallible {
+pub(super) async fn follow(host: &Host, connection: &MeshConnection) -> ! {
     let started = host.now();
     while !host.formats().supports(Feature::MeshClock) {
         host.sleep(if host.now() < started + INTERVAL { STARTUP_INTERVAL } else { INTERVAL }).await;
@@ -30,7 +29,7 @@ pub(super) async fn follow(host: &Host, connection: &MeshConnection) -> Infallib
     }
 }
 
-async fn compare(host: &Host, connection: &MeshConnection) -> Result<Infallible, MeshError> {
+async fn compare(host: &Host, connection: &MeshConnection) -> Result<!, MeshError> {
     let (mut sender, mut receiver) = connection.open(StreamPurpose::Clock(Only(()))).await?;
     sender.set_priority(1);
     let mut was_wrong = false;

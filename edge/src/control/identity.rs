@@ -1,6 +1,5 @@
 //! The edge's identity and address over time: certificate renewal, a changing advertised address, and deregistration.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use base::{Feature, Role, WallMs};
@@ -20,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 impl ControlClient {
     /// Applies central's revocations, renews the certificate, and follows the advertised name.
-    pub(super) async fn maintain_identity(&self) -> Infallible {
+    pub(super) async fn maintain_identity(&self) -> ! {
         let endpoint = self.links.endpoint();
         let renew = || self.request(&RENEWAL, IdentityRequest::Renew);
         let report = |at: WallMs| {
@@ -36,7 +35,7 @@ impl ControlClient {
         }
     }
 
-    async fn follow_directory(&self) -> Infallible {
+    async fn follow_directory(&self) -> ! {
         loop {
             if let Some((stamp, directory)) = self.session.next_directory().await {
                 self.links.endpoint().directory().install(stamp, directory);
@@ -45,7 +44,7 @@ impl ControlClient {
     }
 
     /// While the name has never resolved, the edge advertises `0.0.0.0`, which central replaces with the address that it sees.
-    async fn follow_advertised_name(&self) -> Infallible {
+    async fn follow_advertised_name(&self) -> ! {
         let name = &self.options.advertise;
         if name.address().is_some() {
             std::future::pending::<!>().await;

@@ -56,13 +56,13 @@ fn for_parameter(element: &[u8]) -> Option<&[u8]> {
             .map(|pair| pair.1)
     });
     let value = values.next().filter(|_first| values.next().is_none())?;
-    Some(value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(value))
+    Some(value.strip_circumfix(b"\"", b"\"").unwrap_or(value))
 }
 
 /// Parses an address that may have brackets and a port.
 fn address(node: &[u8]) -> Option<IpAddr> {
     let node = std::str::from_utf8(node).ok()?;
-    let bare = node.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(node);
+    let bare = node.strip_circumfix('[', ']').unwrap_or(node);
     let address = bare.parse::<IpAddr>().or_else(|_has_port| node.parse::<SocketAddr>().map(|at| at.ip()));
     address.ok().map(|address| address.to_canonical())
 }

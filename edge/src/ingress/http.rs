@@ -1,6 +1,5 @@
 //! Serves one TCP connection: TLS or cleartext, then HTTP/1.1 or HTTP/2.
 
-use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::IpAddr;
@@ -201,7 +200,7 @@ where
             if let Some((upgrade, slot)) = upgrade {
                 *slot.lock() = response.body().take_upgrade().map(|session| (upgrade, session));
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let headers = limits.header_bytes.saturating_mul(HEADER_READ_FACTOR) as usize;
@@ -252,7 +251,7 @@ where
             if let Some(discarding) = unread.discard(&response) {
                 discarding.await;
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let streams = Arc::new(StreamTracker::default());

@@ -78,7 +78,7 @@ impl RateLimitStatus {
 }
 
 fn write_number(text: &mut BytesMut, number: u64) {
-    text.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    text.extend_from_slice(number.format_into(&mut core::fmt::NumBuffer::new()).as_bytes());
 }
 
 /// Rounds up, as every reset does, so that clients do not retry too early.

@@ -14,7 +14,7 @@ impl DomainName {
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        let labels = text.strip_suffix('.').unwrap_or(text).split('.').map(str::as_bytes);
+        let labels = text.trim_suffix('.').split('.').map(str::as_bytes);
         Name::from_labels(labels).ok().filter(|_| is_plain).map(|name| Self(name.to_lowercase()))
     }
 

@@ -103,7 +103,7 @@ fn read_embeddings(field: &str, body: &Bytes) -> Option<(CommonPart, BatchInputs
     }
     let listed: Vec<&RawValue> = parse_array(input).unwrap_or_else(|| vec![input]);
     let all_start = |starts: fn(char) -> bool| listed.iter().all(|item| item.get().starts_with(starts));
-    let within_brackets = || input.get().strip_prefix('[')?.strip_suffix(']');
+    let within_brackets = || input.get().strip_circumfix('[', ']');
     let (count, json, is_tokens) = if listed.is_empty() {
         return None;
     } else if all_start(|first| first == '"') {

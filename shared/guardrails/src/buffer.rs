@@ -2,7 +2,7 @@
 
 use crate::findings::Findings;
 use crate::matcher::{Input, LOOK_BEHIND_BYTES};
-use crate::scanner::{BATCH_BYTES, Output, Scanner, floor_boundary};
+use crate::scanner::{BATCH_BYTES, Output, Scanner};
 use crate::set::RuleSet;
 
 /// Text that is no longer needed is removed once there is this much, so that few events move the rest.
@@ -54,7 +54,7 @@ impl ScanBuffer {
         self.scan(false, emit);
         let unneeded = self.scanner.first_needed().saturating_sub(LOOK_BEHIND_BYTES);
         if unneeded >= MIN_REMOVED_BYTES {
-            let removed = floor_boundary(&self.text, unneeded);
+            let removed = self.text.floor_char_boundary(unneeded);
             self.text.drain(..removed);
             self.scanner.shift(removed);
             self.removed += removed;
@@ -108,7 +108,7 @@ impl ScanBuffer {
 /// Splits `piece` into parts of at most [`BATCH_BYTES`], so that a large piece does not enlarge a buffer.
 pub(crate) fn batches(mut piece: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
-        let (batch, rest) = piece.split_at_checked(floor_boundary(piece, BATCH_BYTES))?;
+        let (batch, rest) = piece.split_at_checked(piece.floor_char_boundary(BATCH_BYTES))?;
         piece = rest;
         (!batch.is_empty()).then_some(batch)
     })

@@ -1,7 +1,5 @@
 //! Parses a rule's regular expression and checks it against the limits.
 
-use std::convert::Infallible;
-
 use regex_syntax::ast::{self, AssertionKind, Ast, ClassPerl, ClassPerlKind, ClassSetItem};
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
@@ -71,13 +69,13 @@ impl AsciiRewriter<'_> {
 
 impl ast::Visitor for AsciiRewriter<'_> {
     type Output = String;
-    type Err = Infallible;
+    type Err = !;
 
-    fn finish(self) -> Result<String, Infallible> {
+    fn finish(self) -> Result<String, !> {
         Ok(self.rewritten + self.pattern.get(self.copied..).unwrap_or_default())
     }
 
-    fn visit_pre(&mut self, tree: &Ast) -> Result<(), Infallible> {
+    fn visit_pre(&mut self, tree: &Ast) -> Result<(), !> {
         use AssertionKind::{EndLine, EndText, StartLine, StartText};
         if let Ast::ClassPerl(class) = tree {
             self.replace_class(class);
@@ -90,7 +88,7 @@ impl ast::Visitor for AsciiRewriter<'_> {
         Ok(())
     }
 
-    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), !> {
         if let ClassSetItem::Perl(class) = item {
             self.replace_class(class);
         }

@@ -32,7 +32,7 @@ impl Scanner {
     /// Scans what `input` has gained since the last call.
     pub(crate) fn scan(&mut self, set: &RuleSet, input: Input<'_>, mut emit: impl FnMut(Output<'_>)) {
         while !self.is_blocked {
-            let until = floor_boundary(input.text, self.search.searched() + BATCH_BYTES);
+            let until = input.text.floor_char_boundary(self.search.searched() + BATCH_BYTES);
             self.search.advance(set, input, until);
             self.apply_matches(set, input.text, &mut emit);
             if until == input.text.len() {
@@ -105,9 +105,4 @@ impl Scanner {
             self.settled = end;
         }
     }
-}
-
-/// The last character boundary of `text` at or before `offset`.
-pub(crate) fn floor_boundary(text: &str, offset: usize) -> usize {
-    (0..=offset.min(text.len())).rfind(|offset| text.is_char_boundary(*offset)).unwrap_or_default()
 }

@@ -195,7 +195,7 @@ pub fn quoted(text: &str) -> String {
 #[inline]
 #[must_use]
 pub fn decode(value: &str) -> Option<Cow<'_, str>> {
-    let inner = value.strip_prefix('"')?.strip_suffix('"')?;
+    let inner = value.strip_circumfix('"', '"')?;
     if inner.contains('\\') { serde_json::from_str(value).ok().map(Cow::Owned) } else { Some(inner.into()) }
 }
 

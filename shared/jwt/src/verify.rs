@@ -166,7 +166,7 @@ fn check_use(header: &Value, claims: &Claims, issuer: &Issuer, purpose: Purpose)
     }
     let media_type = header.get("typ").map_or(Some("jwt"), Value::as_str).ok_or(TokenError::Type)?;
     let media_type = media_type.to_ascii_lowercase();
-    let is_of_type = match media_type.strip_prefix("application/").unwrap_or(&media_type) {
+    let is_of_type = match media_type.trim_prefix("application/") {
         "at+jwt" => purpose != Purpose::IdToken,
         "jwt" => !(purpose == Purpose::Client && issuer.requires_at_jwt),
         _other => false,

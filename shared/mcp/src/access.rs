@@ -75,7 +75,7 @@ impl AllowList {
         if server != "*" && server.parse::<ServerName>().is_err() {
             return Err(AllowListError::Form);
         }
-        let name = name.strip_suffix('*').unwrap_or(name);
+        let name = name.trim_suffix('*');
         let McpAccess { tools, prompts, resources } = &mut self.0;
         if name.contains('*') {
             Err(AllowListError::Wildcard)

@@ -138,7 +138,7 @@ pub(super) fn decode_value(value: &[u8]) -> Option<Cow<'_, [u8]>> {
 }
 
 fn base64_payload(value: &[u8]) -> Option<&[u8]> {
-    value.strip_prefix(BASE64_PREFIX.as_bytes())?.strip_suffix(BASE64_SUFFIX.as_bytes())
+    value.strip_circumfix(BASE64_PREFIX.as_bytes(), BASE64_SUFFIX.as_bytes())
 }
 
 fn check_origin(origin: &[u8], allowed: &[String]) -> Result<(), McpError> {

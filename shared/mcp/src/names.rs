@@ -74,7 +74,7 @@ impl Endpoint {
     /// The endpoint at a URL's path, with or without a final slash.
     #[must_use]
     pub fn from_path(path: &str) -> Option<Self> {
-        match path.strip_suffix('/').unwrap_or(path).strip_prefix("/mcp")? {
+        match path.trim_suffix('/').strip_prefix("/mcp")? {
             "" => Some(Self::Joined),
             rest => rest.strip_prefix('/')?.parse().ok().map(Self::Single),
         }

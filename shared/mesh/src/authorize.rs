@@ -76,7 +76,7 @@ impl PeerCheck {
     pub(crate) fn parse_close_reason(reason: &str) -> Option<(Self, &str)> {
         let found = |check: Self| Some((check, reason.get(reason.find(check.as_str())?..)?));
         let (check, message) = Self::ALL.into_iter().find_map(found)?;
-        Some((check, message.strip_suffix("))").unwrap_or(message)))
+        Some((check, message.trim_suffix("))")))
     }
 }
 

@@ -3,7 +3,6 @@
 //! New files are applied atomically or not at all: the key must match the certificate, which must be valid under the CA
 //! file and name the running node. Later handshakes use the new files; existing connections stay open.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -322,7 +321,7 @@ impl NodeCredentials {
         directory: &PeerDirectory,
         request: impl Fn() -> F,
         report: impl Fn(WallMs),
-    ) -> Infallible {
+    ) -> ! {
         let host = self.host();
         let mut next_try = host.now();
         let mut delay = RETRY_DELAY.first;

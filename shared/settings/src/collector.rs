@@ -118,7 +118,7 @@ fn endpoint(url: &str) -> Result<(String, Option<HeaderValue>), String> {
         let authority = uri.authority()?.as_str();
         let (user_info, server) = authority.rsplit_once('@').unwrap_or(("", authority));
         let path = uri.path().trim_end_matches('/');
-        let root = format!("{scheme}://{server}{}", path.strip_suffix(TRACES_PATH).unwrap_or(path));
+        let root = format!("{scheme}://{server}{}", path.trim_suffix(TRACES_PATH));
         Some((root, header_value(user_info).ok()))
     });
     if let Some(root) = root {

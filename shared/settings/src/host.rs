@@ -88,7 +88,7 @@ impl FromStr for HostPort {
         let port = port.parse().map_err(|_not_a_port| ParseHostPortError)?;
         // Reject a malformed IPv4 address, which would never resolve.
         let digits = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-        if digits || host.len() > 253 || !host.strip_suffix('.').unwrap_or(host).split('.').all(is_label) {
+        if digits || host.len() > 253 || !host.trim_suffix('.').split('.').all(is_label) {
             return Err(ParseHostPortError);
         }
         Ok(Self { host: host.to_owned(), port })

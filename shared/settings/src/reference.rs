@@ -282,7 +282,7 @@ fn from_text(given: &str) -> Result<SecretValue, String> {
     // Quotes of a shell or an env file may have been copied along.
     let text = given.trim().trim_matches(['"', '\'']);
     let variables = |text| Ok(SecretValue::Reference(SecretReference::Variables(text)));
-    let percent = text.strip_prefix('%').and_then(|rest| rest.strip_suffix('%'));
+    let percent = text.strip_circumfix('%', '%');
     let prefixed = VARIABLE_PREFIXES.iter().find_map(|prefix| strip_prefix(text, prefix));
     if let Some(name) = prefixed.or_else(|| percent.filter(|name| is_variable_name(name))) {
         return variables(VariableText::variable(name)?);
@@ -303,9 +303,8 @@ fn from_text(given: &str) -> Result<SecretValue, String> {
 }
 
 fn is_foreign(text: &str) -> bool {
-    let is_delimited = |(open, close): &(&str, &str)| {
-        text.strip_prefix(open).and_then(|rest| rest.strip_suffix(close)).is_some_and(|name| !name.is_empty())
-    };
+    let is_delimited =
+        |(open, close): &(&str, &str)| text.strip_circumfix(open, close).is_some_and(|name| !name.is_empty());
     let is_percent_variable = |name: &str| name.len() > 3 && is_variable_name(name) && !has_lower_case(name);
     let between_percents = text.split_once('%').and_then(|(_before, rest)| rest.rsplit_once('%'));
     // `${env:X}` and `$ENVOY_KEY` are supported, although `$ENV{X}` is not.
@@ -329,7 +328,7 @@ fn braced_variable(inside: &str) -> Option<TextPart> {
     let inside = unprefixed.filter(is_name_start).unwrap_or(inside);
     let end = inside.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inside.len());
     let (name, modifier) = inside.split_at(end);
-    let operation = modifier.strip_prefix(':').unwrap_or(modifier);
+    let operation = modifier.trim_prefix(':');
     let default = match operation.strip_prefix(['-', '=']) {
         Some(default) if is_reference(default) => return None,
         // `${my-key}` is a name of another program, not the variable `my` with a default.

@@ -151,7 +151,7 @@ impl From<YamlNode> for PositionedYaml {
 
 /// The name of a tag that the parser does not interpret.
 fn application_tag(tag: &str) -> Option<&str> {
-    let name = tag.strip_prefix("tag:yaml.org,2002:").unwrap_or(tag).trim_start_matches('!');
+    let name = tag.trim_prefix("tag:yaml.org,2002:").trim_start_matches('!');
     (!name.is_empty() && !CORE_TAGS.contains(&name)).then_some(name)
 }
 

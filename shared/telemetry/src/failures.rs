@@ -235,7 +235,7 @@ impl LogState {
     /// A class's files, oldest first. They are listed each time, because an operator may delete them.
     async fn segments(&self, class: FailureClass) -> io::Result<Vec<Segment>> {
         let parse = |name: &str| {
-            let start = name.strip_prefix(class.file_prefix())?.strip_suffix(".jsonl")?.parse().ok()?;
+            let start = name.strip_circumfix(class.file_prefix(), ".jsonl")?.parse().ok()?;
             Some(((), WallMs::from_millis(start), NO_END))
         };
         let segments = Segment::list(&**self.host.disk(), &self.dir, parse).await?;

@@ -426,7 +426,7 @@ fn print(lines: &[u8]) -> io::Result<()> {
 }
 
 fn number(name: &str) -> Option<u64> {
-    name.strip_prefix("calls-")?.strip_suffix(".jsonl")?.parse().ok()
+    name.strip_circumfix("calls-", ".jsonl")?.parse().ok()
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub enum LookupError {
 /// # Errors
 /// [`LookupError`] for the first name that selects no single object.
 pub fn find(catalog: &Catalog, kind: &str, names: &[String]) -> Result<BTreeSet<ObjectId>, LookupError> {
-    let singular = kind.strip_suffix('s').unwrap_or(kind);
+    let singular = kind.trim_suffix('s');
     let kinds = ObjectKind::ALL.map(ObjectKind::as_str);
     if !kinds.contains(&singular) {
         let message = format!("unknown object kind {:?}; expected one of {}", redact(kind), kinds.join(", "));

@@ -53,7 +53,7 @@ impl FeedErrorKind {
 /// # Errors
 /// [`FeedError`] if the document is malformed, or stale at `now`.
 pub fn read_document(body: &[u8], feed: &StatusFeed, now: WallMs) -> Result<Option<String>, FeedError> {
-    let body = body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body);
+    let body = body.trim_prefix(b"\xEF\xBB\xBF");
     let document: Value = serde_json::from_slice(body).map_err(|_syntax| {
         malformed("the response is not JSON; use a URL such as /api/v2/components.json")
     })?;

@@ -61,7 +61,7 @@ fn authorities(value: &SettingValue) -> Result<Vec<Vec<u8>>, String> {
 /// Accepts the prefix `serial=`, the colons and the capitals that OpenSSL prints.
 fn serial_number(value: &SettingValue) -> Result<String, String> {
     let printed = text(value)?.replace(':', "").to_ascii_lowercase();
-    let digits = printed.strip_prefix("serial=").unwrap_or(&printed);
+    let digits = printed.trim_prefix("serial=");
     if !(1..=MAX_SERIAL_DIGITS).contains(&digits.len())
         || !digits.bytes().all(|byte| byte.is_ascii_hexdigit())
     {

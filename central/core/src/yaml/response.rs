@@ -23,7 +23,7 @@ section! {
 /// Parses a header name, or a prefix that ends with `*`.
 fn header(value: &SettingValue) -> Result<String, String> {
     let entry = text(value)?.to_ascii_lowercase();
-    let name = entry.strip_suffix('*').unwrap_or(&entry);
+    let name = entry.trim_suffix('*');
     let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     if !is_name || !(1..=128).contains(&entry.len()) {
         Err("must be a header name, or the start of one followed by `*`".to_owned())

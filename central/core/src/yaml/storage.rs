@@ -55,7 +55,7 @@ fn pattern(value: &SettingValue) -> Result<String, String> {
     if pattern.len() > MAX_ID_BYTES {
         return Err(format!("may have at most {MAX_ID_BYTES} bytes"));
     }
-    if pattern.strip_suffix('*').unwrap_or(&pattern).contains('*') {
+    if pattern.trim_suffix('*').contains('*') {
         return Err("may have `*` only at its end".to_owned());
     }
     Ok(pattern)

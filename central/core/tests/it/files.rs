@@ -388,7 +388,7 @@ proptest! {
     #[test]
     fn no_text_breaks_the_reader(at in 0..GOOD.len(), junk in "[ -~\n\t]{0,6}") {
         let mut text = GOOD.to_owned();
-        let at = (0..=at).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+        let at = text.floor_char_boundary(at);
         text.insert_str(at, &junk);
         if let Ok(parsed) = read(&Catalog::default(), &[source(&text)]) {
             drop(resolve(&Catalog::default(), parsed, true, &sealed()));

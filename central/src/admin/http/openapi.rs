@@ -120,7 +120,7 @@ fn operation(route: &Route, components: &mut Components) -> Value {
 
 /// The names of a path's parameters, in order.
 fn path_names(path: &str) -> impl Iterator<Item = &str> {
-    let names = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+    let names = path.split('/').filter_map(|segment| segment.strip_circumfix('{', '}'));
     names.map(|name| name.trim_start_matches('*'))
 }
 

@@ -127,7 +127,7 @@ fn number(text: &str) -> Result<f64, &'static str> {
 }
 
 fn percent(text: &str) -> Result<f64, &'static str> {
-    number(text.strip_suffix('%').unwrap_or(text))
+    number(text.trim_suffix('%'))
 }
 
 fn check(text: &str) -> Result<RolloutCheck, String> {

@@ -1,6 +1,5 @@
 //! A sign-in in which central talks to the issuer: by the device flow, or by a redirect to this machine (RFC 8252).
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -130,7 +129,7 @@ async fn answer(stream: ByteStream, state: &str) -> Option<String> {
         };
         let mut response = Response::new(Full::new(Bytes::from(text)));
         *response.status_mut() = status;
-        std::future::ready(Ok::<_, Infallible>(response))
+        std::future::ready(Ok::<_, !>(response))
     });
     drop(http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await);
     found.lock().take()

@@ -1,6 +1,5 @@
 //! Progress of long work, on standard error.
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
@@ -60,7 +59,7 @@ impl Drop for ProgressLine {
 }
 
 /// Shows the seconds since `started` until it is dropped. Work that ends soon shows nothing.
-pub(crate) async fn show_wait(host: &Host, phase: &'static str, started: Mono) -> Infallible {
+pub(crate) async fn show_wait(host: &Host, phase: &'static str, started: Mono) -> ! {
     let mut line = ProgressLine::new(host, phase);
     loop {
         host.sleep(if line.is_terminal { TERMINAL_INTERVAL } else { LOG_WAIT_INTERVAL }).await;

@@ -1,6 +1,5 @@
 //! Binds the edge of `portolan serve`, and runs it on a machine without a central node.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 
 use base::{Epoch, Role};
@@ -21,7 +20,7 @@ pub(super) struct EdgeListeners {
     pub(super) edge: BoundEdge,
     /// It has no admin address and no console yet.
     pub(super) info: RunningInfo,
-    _metrics: Option<AbortOnDrop<Infallible>>,
+    _metrics: Option<AbortOnDrop<!>>,
 }
 
 impl EdgeListeners {

@@ -1,6 +1,5 @@
 //! The listener of `--metrics-listen`. It forwards probes and scrapes to the two nodes, and gives no access to the API.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +34,7 @@ pub(super) async fn start(
     at: SocketAddr,
     edge: SocketAddr,
     central: Option<SocketAddr>,
-) -> Result<(SocketAddr, AbortOnDrop<Infallible>), CliError> {
+) -> Result<(SocketAddr, AbortOnDrop<!>), CliError> {
     let failed =
         |error| CliError::local(format!("cannot listen at {at}: {error}")).hint("check --metrics-listen");
     let listener = host.listen(at).await.map_err(failed)?;
@@ -53,7 +52,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    async fn accept(self, listener: Box<dyn StreamListener>) -> Infallible {
+    async fn accept(self, listener: Box<dyn StreamListener>) -> ! {
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         loop {
             let Ok((stream, _peer)) = listener.accept().await else {
@@ -75,7 +74,7 @@ impl Nodes {
         }
     }
 
-    async fn respond(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+    async fn respond(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, !> {
         let (node, path) = match request.uri().path() {
             // A draining edge no longer listens, but the process is alive.
             "/healthz" => return Ok(text(StatusCode::OK, "alive\n")),

@@ -298,7 +298,7 @@ fn widened_settings(text: &str) -> Option<&str> {
 fn retain(catalog: &mut Value, mut keep: impl FnMut(String) -> bool) {
     let Some(lists) = catalog.as_object_mut() else { return };
     lists.retain(|list, objects| {
-        let (kind, Some(objects)) = (list.strip_suffix('s').unwrap_or(list), objects.as_array_mut()) else {
+        let (kind, Some(objects)) = (list.trim_suffix('s'), objects.as_array_mut()) else {
             return true;
         };
         objects.retain(|object| object.get("owner").is_none());

@@ -3,7 +3,6 @@
 //! If valid files cannot be applied, the last configuration serves, because the remedy usually needs a running gateway.
 //! Their revocations take effect, the failure is reported, and they are tried again until they apply.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use base::{Backoff, Epoch};
@@ -95,7 +94,7 @@ impl<'a> Reloader<'a> {
     }
 
     /// Reads the files again at each request, and retries those that are not applied.
-    pub(super) async fn run(mut self, mut hangups: Signal, mut info: RunningInfo) -> Infallible {
+    pub(super) async fn run(mut self, mut hangups: Signal, mut info: RunningInfo) -> ! {
         let gateway = self.gateway;
         let mut delay = RETRIES.first;
         loop {

@@ -71,7 +71,7 @@ pub(super) fn escaped(text: &str) -> String {
 fn common_start(old: &str, new: &str) -> usize {
     let [old_blocks, new_blocks] = [old, new].map(|text| text.as_bytes().as_chunks::<BLOCK_BYTES>().0);
     let blocks = iter::zip(old_blocks, new_blocks).take_while(|(old, new)| old == new).count();
-    let start = (0..=blocks * BLOCK_BYTES).rfind(|at| old.is_char_boundary(*at)).unwrap_or_default();
+    let start = old.floor_char_boundary(blocks * BLOCK_BYTES);
     start + crate::text::common_prefix_len(old.split_at(start).1, new.split_at(start).1)
 }
 

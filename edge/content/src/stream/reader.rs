@@ -96,8 +96,7 @@ impl FrameReader {
 /// Whether each line of an event without data is a comment or another field of SSE.
 pub(super) fn has_only_sse_fields(event: &[u8]) -> bool {
     let starts: [&[u8]; 4] = [b":", b"event:", b"id:", b"retry:"];
-    let mut lines =
-        event.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(event).split(|byte| matches!(byte, b'\n' | b'\r'));
+    let mut lines = event.trim_prefix(b"\xEF\xBB\xBF").split(|byte| matches!(byte, b'\n' | b'\r'));
     lines.all(|line| line.is_empty() || starts.iter().any(|start| line.starts_with(start)))
 }
 

@@ -134,7 +134,7 @@ fn result(custom_id: &str, request: RequestId, response: &str, error: &Value) ->
 /// A line from its first byte of JSON. Concatenated files have a byte-order mark before each part.
 fn content(text: &[u8]) -> &[u8] {
     let text = text.trim_ascii_start();
-    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).trim_ascii_start()
+    text.trim_prefix(BYTE_ORDER_MARK).trim_ascii_start()
 }
 
 fn is_utf16(text: &[u8]) -> bool {

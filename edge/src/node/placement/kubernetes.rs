@@ -5,7 +5,6 @@
 //! adoption, and a replica whose pod is gone is retired.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -115,7 +114,7 @@ impl PlacementAgent {
     }
 
     /// Retires replicas whose pods were removed or evicted, before another pod gets the address.
-    pub(super) async fn watch_pods(&self) -> Infallible {
+    pub(super) async fn watch_pods(&self) -> ! {
         let PlacementDriver::Kubernetes(cluster) = &self.config.driver else {
             std::future::pending::<!>().await;
         };

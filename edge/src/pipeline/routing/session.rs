@@ -98,6 +98,6 @@ impl SessionUpstream {
         }
         let has_tags =
             context.call.replica_tags().iter().all(|(name, value)| self.tags.get(name) == Some(value));
-        has_tags.then_some(()).ok_or(RouteError::NoTaggedReplica)
+        has_tags.ok_or(RouteError::NoTaggedReplica)
     }
 }

@@ -154,7 +154,7 @@ impl MultipartForm {
 fn collect(pairs: impl Iterator<Item = (String, String)>) -> Map<String, Value> {
     let mut fields = Map::new();
     for (name, text) in pairs {
-        let value = fields.entry(name.strip_suffix("[]").unwrap_or(&name)).or_insert(Value::Null);
+        let value = fields.entry(name.trim_suffix("[]")).or_insert(Value::Null);
         match value {
             Value::Null => *value = text.into(),
             Value::Array(items) => items.push(text.into()),

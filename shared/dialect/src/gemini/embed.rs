@@ -60,7 +60,7 @@ pub fn read_embeddings_call(
         inputs.push(input);
     }
     let Some((dimensions, task)) = settings else { return Err(ConversionError::new("requests", "is empty")) };
-    let model = model.strip_prefix("models/").unwrap_or(model).to_owned();
+    let model = model.trim_prefix("models/").to_owned();
     Ok(EmbeddingsCall { model, inputs, dimensions, task, user: None })
 }
 

@@ -43,7 +43,7 @@ pub(super) fn read_body(
             return Err(ConversionError::new(name, hint));
         }
     }
-    let name = model.strip_prefix("models/").unwrap_or(model);
+    let name = model.trim_prefix("models/");
     let mut call = ChatCall { model: name.to_owned(), stream, choice_count: 1, ..ChatCall::default() };
     // The URL names the model; some clients repeat it.
     drop(body.take("model"));

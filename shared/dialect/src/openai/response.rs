@@ -85,7 +85,7 @@ pub(super) fn is_empty_list(raw: &RawValue) -> bool {
 
 /// The same for the text of a value.
 pub(super) fn has_no_elements(raw: &str) -> bool {
-    let inside = raw.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let inside = raw.strip_circumfix('[', ']');
     inside.is_some_and(|inside| inside.trim_ascii().is_empty())
 }
 
@@ -96,7 +96,7 @@ pub(super) fn usage(raw: &str) -> Option<Usage> {
 
 /// Returns `usage` with the tier named by the response's `service_tier`.
 pub(super) fn with_service_tier(usage: Usage, service_tier: Option<&str>) -> Usage {
-    let word = service_tier.and_then(|raw| raw.strip_prefix('"')?.strip_suffix('"'));
+    let word = service_tier.and_then(|raw| raw.strip_circumfix('"', '"'));
     Usage { service_tier: Since(word.and_then(tier::parse_served_tier)), ..usage }
 }
 

@@ -58,7 +58,7 @@ impl UpstreamStreamReader {
             Self::Openai(reader) => reader.close(events),
             Self::Anthropic(reader) => reader.close(events),
             Self::Gemini(reader) => reader.close(events),
-            Self::Responses(reader) => reader.is_complete().then_some(()).ok_or(StreamReadError::Truncated),
+            Self::Responses(reader) => reader.is_complete().ok_or(StreamReadError::Truncated),
         }
     }
 

@@ -85,7 +85,7 @@ impl ResponseTracker {
         };
         self.is_complete = true;
         self.check_error(&root, body, has_error(&root))?;
-        has_result?.then_some(()).ok_or(BadResponseError::Empty)
+        has_result?.ok_or(BadResponseError::Empty)
     }
 
     /// Reads the payload of one event; `kind` is its SSE event type.
@@ -117,7 +117,7 @@ impl ResponseTracker {
     /// Fails if `value`, the parsed `payload`, is an error or not an object.
     fn check_error(&self, value: &Json<'_>, payload: &[u8], is_error: bool) -> Result<(), StreamReadError> {
         if !is_error && value.text("type") != "error" && value.text("object") != "error" {
-            return value.is_object().then_some(()).ok_or(StreamReadError::Malformed);
+            return value.is_object().ok_or(StreamReadError::Malformed);
         }
         let error = if self.api == UpstreamApi::Responses {
             embedded_error(&value.to_value()).or_else(|| embedded_error(&json!({"error": value.to_value()})))

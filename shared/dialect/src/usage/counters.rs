@@ -107,7 +107,7 @@ impl UsageCounts {
 
     /// Records one value, and returns whether its name is known.
     pub(super) fn add(&mut self, parent: &str, name: &str, value: &str) -> bool {
-        let count = value.strip_suffix(".0").unwrap_or(value).parse::<u64>().ok();
+        let count = value.trim_suffix(".0").parse::<u64>().ok();
         let plausible = count.filter(|count| *count < MAX_PLAUSIBLE_TOKENS);
         match (parent, name) {
             ("", "prompt_tokens" | "input_tokens" | "completion_tokens" | "output_tokens")

@@ -72,7 +72,7 @@ impl UnknownCounters {
 fn last_usage(json: &[u8]) -> Option<&str> {
     let value_at = |at: usize| {
         let rest = json.get(at + USAGE_KEY.needle().len()..)?;
-        let rest = rest.strip_prefix(b"Metadata").unwrap_or(rest).strip_prefix(b"\"")?;
+        let rest = rest.trim_prefix(b"Metadata").strip_prefix(b"\"")?;
         Some(rest.trim_ascii_start().strip_prefix(b":")?.trim_ascii_start())
     };
     let value =

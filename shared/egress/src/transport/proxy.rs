@@ -217,8 +217,7 @@ fn is_excluded(environment: &Environment, target: &Origin) -> bool {
         if entry == "*" {
             return true;
         }
-        let host =
-            if entry.parse::<IpAddr>().is_ok() { entry } else { entry.strip_suffix(&port).unwrap_or(entry) };
+        let host = if entry.parse::<IpAddr>().is_ok() { entry } else { entry.trim_suffix(&port) };
         hosts.push(host.trim_start_matches('*').trim_matches(['[', ']']));
     }
     let matcher = Matcher::builder().all("http://any").no(hosts.join(",")).build_lossy();

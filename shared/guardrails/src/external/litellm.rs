@@ -9,7 +9,6 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{ResponseError, check_count, parse};
-use crate::scanner::floor_boundary;
 
 /// The path below the guard's base URL.
 pub const PATH: &str = "/beta/litellm_basic_guardrail_api";
@@ -162,7 +161,7 @@ impl GuardRequest<'_> {
             "BLOCKED" => {
                 raw.blocked_reason
                     .iter_mut()
-                    .for_each(|text| text.truncate(floor_boundary(text, MAX_REASON_BYTES)));
+                    .for_each(|text| text.truncate(text.floor_char_boundary(MAX_REASON_BYTES)));
                 return Ok(GuardResponse {
                     verdict: Verdict::Block(raw.blocked_reason),
                     holdback_chars: no_holdback,

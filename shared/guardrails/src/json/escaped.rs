@@ -14,7 +14,7 @@ use serde::de::IgnoredAny;
 use crate::findings::Findings;
 use crate::limits::MAX_RULES;
 use crate::matcher::Input;
-use crate::scanner::{BATCH_BYTES, floor_boundary};
+use crate::scanner::BATCH_BYTES;
 use crate::search::{Match, Search};
 use crate::set::{RuleSet, ScannedText};
 use crate::spec::Action;
@@ -90,7 +90,7 @@ impl<'a> FormSearch<'a> {
             if found.is_some() || self.search.searched() == text.len() {
                 break found;
             }
-            let until = floor_boundary(text, self.search.searched() + BATCH_BYTES);
+            let until = text.floor_char_boundary(self.search.searched() + BATCH_BYTES);
             self.search.advance(set, Input { text, is_complete: self.is_complete }, until);
         };
         self.offsets = self.offsets_of(found.map_or_else(|| self.search.decided(), |found| found.start));
@@ -132,7 +132,7 @@ fn forms_of(text: &str) -> Vec<Cow<'_, str>> {
 
 /// The start of an escape sequence would read as plain text, which could end a match early.
 fn without_partial_escape(text: &str) -> &str {
-    let (head, tail) = text.split_at(floor_boundary(text, text.len().saturating_sub(MAX_ESCAPE_BYTES)));
+    let (head, tail) = text.split_at(text.floor_char_boundary(text.len().saturating_sub(MAX_ESCAPE_BYTES)));
     tail.find('\\')
         .and_then(|at| text.get(..head.len() + at))
         .map_or(text, |kept| kept.trim_end_matches('\\'))

@@ -207,7 +207,7 @@ pub fn last_field<'a>(event: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 }
 
 fn lines_of(events: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = events.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(events);
+    let mut rest = events.trim_prefix(b"\xEF\xBB\xBF");
     std::iter::from_fn(move || {
         rest.first()?;
         let (line, after) = rest.split_at(memchr2(b'\n', b'\r', rest).unwrap_or(rest.len()));
@@ -221,7 +221,7 @@ fn value_of<'a>(line: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let rest = line.strip_prefix(name)?;
     match rest.split_first() {
         None => Some(rest),
-        Some((b':', value)) => Some(value.strip_prefix(b" ").unwrap_or(value)),
+        Some((b':', value)) => Some(value.trim_prefix(b" ")),
         Some(_longer_name) => None,
     }
 }

@@ -136,7 +136,7 @@ impl<'a> Value<'a> {
         }
         let mut names: Vec<_> = keys().map(Self::text).collect();
         names.sort_unstable();
-        names.windows(2).any(|pair| pair.first() == pair.last())
+        names.array_windows().any(|[one, next]| one == next)
     }
 
     #[inline]

@@ -115,7 +115,7 @@ proptest! {
     /// Estimating in pieces equals estimating the whole text, and adding text never lowers the estimate.
     #[test]
     fn pieces_estimate_as_their_whole(text in "[a-zA-Z0-9 ,.\n{}\"ß漢字かなжα😀]{0,120}", at in 0usize..200) {
-        let at = (0..=at.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+        let at = text.floor_char_boundary(at);
         let (first, second) = text.split_at(at);
         let mut pieces = TokenEstimator::default();
         pieces.add(first);

@@ -95,8 +95,8 @@ fn who_is_served_with_what_others_cannot_use_leaves_their_shares_as_they_are() {
     }
     let mut gold = 0;
     for _turn in 0..40 {
-        queue.next(at(0), |what| (*what == "apart").then_some(()).ok_or(ResourceId(1))).unwrap();
-        let next = queue.next(at(0), |what| (*what != "apart").then_some(()).ok_or(ResourceId(2)));
+        queue.next(at(0), |what| (*what == "apart").ok_or(ResourceId(1))).unwrap();
+        let next = queue.next(at(0), |what| (*what != "apart").ok_or(ResourceId(2)));
         gold += u32::from(next.unwrap().item == "gold");
     }
     assert_eq!(gold, 30, "of 40 places that gold and silver share");
@@ -131,7 +131,7 @@ proptest! {
                 Step::Leave(_) => {}
                 Step::Next(usable) => {
                     let can = |what: &u32| usable >> (what % 8) & 1 == 1;
-                    let offer = |what: &u32| can(what).then_some(()).ok_or_else(|| lack_of(*what));
+                    let offer = |what: &u32| can(what).ok_or_else(|| lack_of(*what));
                     let served = queue.next(now, offer).map(|served| served.item);
                     prop_assert_eq!(served, list.serve(now, can));
                 }

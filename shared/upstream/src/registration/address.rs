@@ -106,13 +106,13 @@ fn check_address(address: IpAddr, networks: &[String]) -> Result<(), AddressErro
     let ranges = networks.iter().filter_map(|range| range.parse::<AddressRange>().ok());
     let mut matching = ranges.filter(|range| range.contains(address));
     if address.is_loopback() {
-        return matching.any(|range| range.first().is_loopback()).then_some(()).ok_or(AddressError::Loopback);
+        return matching.any(|range| range.first().is_loopback()).ok_or(AddressError::Loopback);
     }
     if FORBIDDEN_RANGES.iter().any(|range| range.contains(address)) {
         return Err(AddressError::Forbidden);
     }
     let is_allowed = networks.is_empty() || matching.next().is_some();
-    is_allowed.then_some(()).ok_or(AddressError::OutsideNetworks)
+    is_allowed.ok_or(AddressError::OutsideNetworks)
 }
 
 /// The addresses of an allowed name are checked at each connection, by [`allowed_addresses`].
@@ -124,7 +124,7 @@ fn check_name(host: &str, domains: &[String]) -> Result<(), AddressError> {
     let covers = |domain: &String| {
         name.strip_suffix(domain.as_str()).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     };
-    domains.iter().any(covers).then_some(()).ok_or(AddressError::OutsideDomains)
+    domains.iter().any(covers).ok_or(AddressError::OutsideDomains)
 }
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ async fn warmed_up(world: World) {
             let running = edge.start(&stop, &stop).await.unwrap();
             warm.await.unwrap();
             let has_credentials = !running.handle().credentials().upstreams.is_empty();
-            has_credentials.then_some(()).ok_or_else(|| "warm without credentials".to_owned())
+            has_credentials.ok_or_else(|| "warm without credentials".to_owned())
         })
     });
     world.change_link(&cluster.pod("e1"), &cluster.pod("c1"), |link| link.delay = MESH_DELAY);

@@ -99,7 +99,7 @@ fn parse_path(path: &str) -> Option<Vec<String>> {
         if after.is_empty() {
             return Some(steps);
         }
-        rest = after.strip_prefix('.').unwrap_or(after);
+        rest = after.trim_prefix('.');
     }
     None
 }

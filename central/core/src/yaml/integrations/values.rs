@@ -47,7 +47,7 @@ pub(super) fn directory(value: &SettingValue) -> Result<String, String> {
 /// Parses an e-mail address, with or without `mailto:`.
 pub fn email(value: &SettingValue) -> Result<String, String> {
     let given = text(value)?;
-    let address = given.strip_prefix("mailto:").unwrap_or(&given);
+    let address = given.trim_prefix("mailto:");
     let is_plain = address.bytes().all(|byte| byte.is_ascii_graphic() && !b",?<>".contains(&byte));
     match address.split_once('@') {
         Some((user, host)) if is_plain && !user.is_empty() && !host.is_empty() => Ok(address.to_owned()),
@@ -74,7 +74,7 @@ pub fn domain(value: &SettingValue) -> Result<String, String> {
 /// # Errors
 /// A message with the problem and a hint.
 pub fn parse_domain(given: &str) -> Result<String, String> {
-    let name = given.strip_suffix('.').unwrap_or(given).to_ascii_lowercase();
+    let name = given.trim_suffix('.').to_ascii_lowercase();
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
@@ -86,7 +86,7 @@ pub fn parse_domain(given: &str) -> Result<String, String> {
         "write it in Punycode (xn--…)"
     } else if name.len() > MAX_DOMAIN_LEN {
         "it is too long"
-    } else if name.strip_prefix("*.").unwrap_or(&name).split('.').all(is_label) {
+    } else if name.trim_prefix("*.").split('.').all(is_label) {
         return Ok(name);
     } else {
         "write it as \"api.example.com\" or \"*.example.com\", without a scheme or port"

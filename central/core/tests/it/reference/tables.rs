@@ -15,7 +15,7 @@ pub(super) fn fill(page: &str, name: &str, root: &Value) -> String {
     let marker = format!("<!-- generated: {name}");
     let mut writer = TableWriter { root, anchors: Vec::new(), written: Vec::new(), text: String::new() };
     let mapping_of = |line: &str| {
-        let steps = line.strip_prefix(&marker)?.strip_suffix("-->")?.trim().split_terminator('.');
+        let steps = line.strip_circumfix(&marker, "-->")?.trim().split_terminator('.');
         Some(steps.fold(root, |outer, step| mapping(root, &outer["properties"][step]).unwrap()))
     };
     let mut heading = "";

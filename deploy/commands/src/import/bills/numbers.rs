@@ -112,7 +112,7 @@ fn parse(text: &str, mark: DecimalMark) -> Option<PlainNumber> {
 /// Removes the currency and the sign, which may be in either order. Accountants put a credit in parentheses.
 fn split_sign(text: &str) -> (bool, &str) {
     let text = without_currency(text);
-    let in_parentheses = text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+    let in_parentheses = text.strip_circumfix('(', ')');
     let negative =
         in_parentheses.or_else(|| text.strip_prefix(['-', '−'])).or_else(|| text.strip_suffix('-'));
     (negative.is_some(), without_currency(negative.or_else(|| text.strip_prefix('+')).unwrap_or(text)))

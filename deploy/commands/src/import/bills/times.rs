@@ -109,7 +109,7 @@ pub(crate) fn as_rfc3339(text: &str) -> String {
 
 fn parse(text: &str, order: Option<DateOrder>) -> Option<OffsetDateTime> {
     let text = text.to_ascii_lowercase();
-    if let Ok(unix) = text.strip_suffix(".0").unwrap_or(&text).parse::<i64>() {
+    if let Ok(unix) = text.trim_suffix(".0").parse::<i64>() {
         match unix {
             1_000_000_000..10_000_000_000 => return OffsetDateTime::from_unix_timestamp(unix).ok(),
             1_000_000_000_000..10_000_000_000_000 => {

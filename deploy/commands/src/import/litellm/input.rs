@@ -156,7 +156,7 @@ fn rows(table: &str, delimiter: u8) -> Result<Value, String> {
 fn cell(text: &str) -> Value {
     let text = text.trim();
     let json = text.starts_with(['{', '[']).then(|| exact_json::parse(text).ok()?.pop()).flatten();
-    json.unwrap_or_else(|| match text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
+    json.unwrap_or_else(|| match text.strip_circumfix('{', '}') {
         Some(array) => array.split(',').map(|item| item.trim().trim_matches('"')).collect(),
         None if text == "\\N" || text.eq_ignore_ascii_case("null") => Value::Null,
         None => text.into(),

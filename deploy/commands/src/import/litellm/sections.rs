@@ -143,7 +143,7 @@ fn grade_callback(Conversion { grades, .. }: &Conversion<'_>, callback: &Value, 
 
 /// The variable in `os.environ/NAME`, or in the `${NAME}` of a template.
 pub(super) fn variable_name(text: &str) -> Option<&str> {
-    text.strip_prefix("os.environ/").or_else(|| text.strip_prefix("${")?.strip_suffix('}'))
+    text.strip_prefix("os.environ/").or_else(|| text.strip_circumfix("${", '}'))
 }
 
 impl Conversion<'_> {

@@ -205,7 +205,7 @@ impl<'a> DeploymentParams<'a> {
             return Err("it needs api_base".to_owned());
         }
         let base = base.trim_end_matches('/');
-        Ok(endings.iter().fold(base, |base, end| base.strip_suffix(end).unwrap_or(base)).to_owned())
+        Ok(endings.iter().fold(base, |base, end| base.trim_suffix(end)).to_owned())
     }
 
     /// The URL to which `/chat/completions` is appended.
@@ -245,7 +245,7 @@ impl<'a> DeploymentParams<'a> {
         } else if service.is_some() && !default.ends_with("/v1") {
             upstream.request = paths("/v1", "");
         }
-        base.strip_suffix("/v1").unwrap_or(&base).clone_into(&mut upstream.base_url);
+        base.trim_suffix("/v1").clone_into(&mut upstream.base_url);
         let set = keys.iter().find(|name| self.conversion.variable(name).is_some());
         let needs_key = (self.is_exported || !default.is_empty()) && !upstream.is_own();
         let needs_key = needs_key || given(self.named, "api_key").is_some();
@@ -283,7 +283,7 @@ impl<'a> DeploymentParams<'a> {
             };
             upstream.request = methods.into_iter().map(path).collect();
         }
-        base.strip_suffix("/v1beta").unwrap_or(&base).clone_into(&mut upstream.base_url);
+        base.trim_suffix("/v1beta").clone_into(&mut upstream.base_url);
         upstream.provider.insert("preset".to_owned(), json!("gemini"));
         upstream.credential = self.api_key("GEMINI_API_KEY")?;
         Ok(())

@@ -40,7 +40,7 @@ impl ConfiguredModel {
     pub(super) fn of_entry(&self, entry: &KnownModel) -> Option<Self> {
         let (name, upstream) = match self.query.model.split_once('*') {
             Some((before, after)) => {
-                (self.name.replace('*', entry.name.strip_prefix(before)?.strip_suffix(after)?), &entry.name)
+                (self.name.replace('*', entry.name.strip_circumfix(before, after)?), &entry.name)
             }
             None => (self.name.clone(), &self.query.model),
         };

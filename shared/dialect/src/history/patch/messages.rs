@@ -57,7 +57,7 @@ pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, loss
 fn has_only_usable_ids(json: &IndexedJson) -> bool {
     let mut ids: Vec<_> = string_values(json, "id").collect();
     ids.sort_unstable();
-    ids.iter().copied().all(is_valid_id) && ids.windows(2).all(|pair| pair.first() != pair.last())
+    ids.iter().copied().all(is_valid_id) && ids.array_windows().all(|[one, next]| one != next)
 }
 
 /// Random ids would make a branch for each byte unpredictable.

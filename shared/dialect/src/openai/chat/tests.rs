@@ -73,7 +73,7 @@ fn told(events: &[ChatEvent], include_usage: bool) -> Vec<Value> {
         writer.write(event, &mut out);
     }
     let text = String::from_utf8(out).unwrap();
-    let payloads = text.split_terminator("\n\n").map(|event| event.strip_prefix("data: ").unwrap_or(event));
+    let payloads = text.split_terminator("\n\n").map(|event| event.trim_prefix("data: "));
     payloads
         .filter(|payload| *payload != "[DONE]" && !payload.starts_with(':'))
         .map(|payload| serde_json::from_str(payload).unwrap())

@@ -38,7 +38,7 @@ async fn workload_identity(client: &TokenClient, scope: &str, file: &str) -> Res
 async fn managed_identity(client: &TokenClient, scope: &str) -> Result<Issued, String> {
     let host = &client.host;
     let environment = client.host.environment();
-    let mut params = vec![("resource", scope.strip_suffix("/.default").unwrap_or(scope))];
+    let mut params = vec![("resource", scope.trim_suffix("/.default"))];
     params.extend(environment.get(CLIENT_ID).map(|id| ("client_id", id)));
     let query = oauth2::form(&params);
     let head = if let Some(url) = environment.get("IDENTITY_ENDPOINT") {

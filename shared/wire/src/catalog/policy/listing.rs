@@ -133,7 +133,7 @@ impl Model {
     #[must_use]
     pub fn matched_part<'a>(&self, upstream: &'a str) -> Option<&'a str> {
         let (before, after) = self.upstream_name().split_once(WILDCARD)?;
-        upstream.strip_prefix(before)?.strip_suffix(after).filter(|part| !part.is_empty())
+        upstream.strip_circumfix(before, after).filter(|part| !part.is_empty())
     }
 
     /// The known models of a wildcard, by upstream name.

@@ -63,7 +63,7 @@ fn select(kind: &str, given: Option<&str>, subject: &str) -> Option<&'static Sec
 fn is_match(pattern: &str, text: &str) -> bool {
     let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == text };
     let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = text.strip_prefix(prefix).and_then(|text| text.strip_suffix(suffix));
+    let inner = text.strip_circumfix(prefix, suffix);
     inner
         .and_then(|inner| middle.split('*').try_fold(inner, |text, part| Some(text.split_once(part)?.1)))
         .is_some()

@@ -88,8 +88,7 @@ impl Server {
             self.run(mesh::unpacked(archive, statement)).await;
         }
         for rows in &entries {
-            if let Some(table) = rows.strip_prefix("clickhouse/").and_then(|name| name.strip_suffix(".rows"))
-            {
+            if let Some(table) = rows.strip_circumfix("clickhouse/", ".rows") {
                 let insert = format!("INSERT INTO {DATABASE}.{table} FORMAT RowBinary\n");
                 self.run([insert.into_bytes(), mesh::unpacked(archive, rows)].concat()).await;
             }
