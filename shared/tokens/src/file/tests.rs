@@ -76,6 +76,16 @@ fn files_that_are_no_tokenizer_are_refused() {
     assert_eq!(read(&words.to_string()), TokenizerLoadError::EncodingFailed, "it knows one word");
 }
 
+/// The library's release 1.0 refuses such a file.
+#[test]
+fn a_pre_tokenizer_may_follow_the_byte_level() {
+    let mut file: Value = serde_json::from_str(TINY).unwrap();
+    let steps = file["pre_tokenizer"]["pretokenizers"].as_array_mut().unwrap();
+    steps.push(json!({"type": "Digits", "individual_digits": true}));
+    let read = FileTokenizer::read(file.to_string().as_bytes(), ContentDigest::default()).unwrap();
+    assert_eq!(read.count("123123 12"), Some(Tokens(9)));
+}
+
 #[test]
 fn a_file_is_its_digest() {
     let of = |digest| Tokenizer::File(Arc::new(FileTokenizer::read(TINY.as_bytes(), digest).unwrap()));
