@@ -226,7 +226,11 @@ impl Consensus {
         };
         drop(host.spawn("raft-batch", batcher.run(queue)));
         let calls = PeerLinks::new(endpoint);
-        let candidacy = Lock::new(Candidacy::new(host.now()));
+        let candidacy = Lock::new(if pristine {
+            Candidacy::new(host.now())
+        } else {
+            Candidacy::after_restart(host.now())
+        });
         let member = Self {
             shared: Arc::new(ConsensusInner {
                 host,

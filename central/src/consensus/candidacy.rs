@@ -38,7 +38,7 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
-    /// A member that starts has granted no lease, so it waits only one turn for a leader's message.
+    /// A new member has granted no lease, so it waits only one turn for a leader's message.
     pub(super) fn new(now: Mono) -> Self {
         Self {
             last_leader_contact: now,
@@ -47,6 +47,11 @@ impl Candidacy {
             staggered: true,
             last_attempt: None,
         }
+    }
+
+    /// Members that restart renew their last leader's lease, and refuse every candidate until it ends.
+    pub(super) fn after_restart(now: Mono) -> Self {
+        Self { due: now + LEASE + LEASE_MARGIN, ..Self::new(now) }
     }
 
     /// When to start an election, with `before` members ahead of this one. A sole voter does not wait.
@@ -127,6 +132,13 @@ mod tests {
         let first = at(100) + LEASE + LEASE_MARGIN;
         assert_eq!(member.due(0, false), first);
         assert_eq!(member.due(2, false), first + ELECTION_STAGGER * 2);
+    }
+
+    #[test]
+    fn a_restarted_member_waits_for_the_lease_unless_it_is_the_only_voter() {
+        let member = Candidacy::after_restart(at(100));
+        assert_eq!(member.due(0, false), at(100) + LEASE + LEASE_MARGIN);
+        assert_eq!(member.due(0, true), Mono::ZERO);
     }
 
     #[test]

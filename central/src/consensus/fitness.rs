@@ -34,6 +34,8 @@ pub(super) struct LeaderSample {
     /// The age of the newest message that a quorum has acknowledged.
     pub(super) quorum_age: Duration,
     pub(super) is_disk_stalled: bool,
+    /// Whether another voter has written the whole log, or more of it than the leader.
+    pub(super) has_successor: bool,
 }
 
 impl LeaderFitness {
@@ -48,8 +50,8 @@ impl LeaderFitness {
         }
         let is_late = self.late_heartbeats >= MAX_LATE_HEARTBEATS;
         let may_retry = self.stepped_down.is_none_or(|(_term, at)| now.since(at) >= STEP_DOWN_COOLDOWN);
-        // A follower responds only once its writes are durable, so a timely one can take over.
-        let why = if sample.is_disk_stalled && is_timely {
+        // A follower whose own disk hangs still responds to heartbeats.
+        let why = if sample.is_disk_stalled && is_timely && sample.has_successor {
             "the leader's disk hangs"
         } else if is_late && sample.quorum_age > LEASE * 2 {
             "no quorum responds"
@@ -90,11 +92,19 @@ mod tests {
         let stalled = |age_ms| LeaderSample { is_disk_stalled: true, ..sample(1, age_ms) };
         let mut fitness = LeaderFitness::default();
         assert_eq!(fitness.on_heartbeat(stalled(2_000), Mono::ZERO), None);
+        assert!(
+            step_downs(&mut fitness, LeaderSample { has_successor: false, ..stalled(150) }, 0).is_empty()
+        );
         assert_eq!(step_downs(&mut fitness, stalled(150), 0), [0]);
     }
 
     fn sample(term: u64, age_ms: u64) -> LeaderSample {
-        LeaderSample { term, quorum_age: Duration::from_millis(age_ms), is_disk_stalled: false }
+        LeaderSample {
+            term,
+            quorum_age: Duration::from_millis(age_ms),
+            is_disk_stalled: false,
+            has_successor: true,
+        }
     }
 
     /// Those of a hundred heartbeats at which the leader steps down.

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use openraft::metrics::RaftMetrics;
+
 use super::Consensus;
 use super::fitness::{LeaderFitness, LeaderSample};
 use super::timing::HEARTBEAT_INTERVAL;
+use super::types::Types;
 
 impl Consensus {
     /// Sends heartbeats whenever this member leads others, until it stops.
@@ -39,6 +42,13 @@ impl Consensus {
             let age = metrics.last_quorum_acked.as_deref().map(openraft::Instant::elapsed);
             (metrics.current_term, age.unwrap_or(Duration::MAX))
         });
-        LeaderSample { term, quorum_age, is_disk_stalled: self.host().is_disk_stalled() }
+        let is_disk_stalled = self.host().is_disk_stalled();
+        LeaderSample { term, quorum_age, is_disk_stalled, has_successor: self.read_metrics(has_successor) }
     }
+}
+
+fn has_successor(metrics: &RaftMetrics<Types>) -> bool {
+    let written = |id: u64| Some(metrics.replication.as_ref()?.get(&id)?.as_ref()?.index);
+    let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
+    others.map(written).any(|theirs| theirs >= metrics.last_log_index || theirs > written(metrics.id))
 }

@@ -59,9 +59,9 @@ impl From<VoteRequest<Types>> for VoteMessage {
 impl VoteMessage {
     /// The request for a voter whose vote is `current`. A term has one leader, so a voter in the term before the
     /// candidate's follows the leader that authorized the transfer. Any other leader's lease still applies.
-    pub(crate) fn into_request(self, current: Vote) -> VoteRequest<Types> {
-        let is_next_term = current.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
-        let leadership_transfer_from = (self.is_transfer && is_next_term).then_some(current);
+    pub(crate) fn into_request(self, current: Option<Vote>) -> VoteRequest<Types> {
+        let precedes = |vote: &Vote| vote.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
+        let leadership_transfer_from = current.filter(|vote| self.is_transfer && precedes(vote));
         VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }
     }
 }
@@ -140,7 +140,7 @@ mod tests {
         let (leader, candidate) = (Vote::new_committed(6, 1), Vote::new(7, 2));
         let received = |leadership_transfer_from, current| {
             let sent = VoteRequest { vote: candidate, last_log_id: None, leadership_transfer_from };
-            VoteMessage::from(sent).into_request(current).leadership_transfer_from
+            VoteMessage::from(sent).into_request(Some(current)).leadership_transfer_from
         };
         assert_eq!(received(Some(leader), leader), Some(leader));
         assert_eq!(received(None, leader), None);

@@ -9,12 +9,17 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 
 use super::Consensus;
-use super::types::Types;
+use super::types::{Types, Vote};
 
 impl Consensus {
     /// Reads values from the metrics. `read` is no closure, so that it cannot reach this member and lock again.
     pub(super) fn read_metrics<T>(&self, read: fn(&RaftMetrics<Types>) -> T) -> T {
         read(&self.raft().metrics().borrow_watched())
+    }
+
+    /// The vote that Raft acts on; `None` once it has stopped. The metrics have it only when it is durable.
+    pub(super) async fn current_vote(&self) -> Option<Vote> {
+        self.raft().with_raft_state(|state| *state.vote_ref()).await.ok()
     }
 
     /// A copy of the metrics.

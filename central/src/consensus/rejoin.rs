@@ -110,12 +110,14 @@ impl Consensus {
         self.shared.known_logs.lock().longest = longest.map(|last| (last, until));
         let term = answers.iter().map(|answer| answer.vote.leader_id.term).max().unwrap_or(0);
         if term > self.shared.log.term() {
+            // A restarted member renews its last leader's lease, which only a transfer overrides. No read relies on it.
+            let request = VoteRequest {
+                vote: Vote::new(term, NOBODY),
+                last_log_id: self.shared.log.last(),
+                leadership_transfer_from: self.current_vote().await,
+            };
             // This fails only if the member stops.
-            let _is_saved = self
-                .raft()
-                .vote(VoteRequest::new(Vote::new(term, NOBODY), self.shared.log.last()))
-                .await
-                .is_ok();
+            let _is_saved = self.raft().vote(request).await.is_ok();
         }
     }
 }

@@ -62,7 +62,7 @@ async fn handle_raft_request(
     let raft = member.raft();
     match envelope.request {
         RaftRequest::PreVote(message) => {
-            let request = message.into_request(member.read_metrics(|metrics| metrics.vote));
+            let request = message.into_request(None);
             let theirs = request.last_log_id;
             let vote = raft.pre_vote(request).await;
             if let Ok(vote) = &vote {
@@ -71,7 +71,7 @@ async fn handle_raft_request(
             respond(&mut sender, &stringify_error(vote)).await;
         }
         RaftRequest::Vote(message) => {
-            let request = message.into_request(member.read_metrics(|metrics| metrics.vote));
+            let request = message.into_request(member.current_vote().await);
             let theirs = request.last_log_id;
             let vote = raft.vote(request).await;
             if let Ok(vote) = &vote {

@@ -209,6 +209,48 @@ fn a_member_from_an_older_disk_catches_up_and_elects_nobody_who_lacks_its_lost_e
 }
 
 #[test]
+fn a_restarted_follower_adopts_the_highest_term_although_its_last_leader_has_a_lease() {
+    let run = run(&EngineOptions::seed(13), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
+        group.start_all().await;
+        group.change(group.leader().await, MemberChange::Transfer(number(2))).await;
+        group.agree().await;
+        group.machines[0].power_off(PowerLoss::Unsynced);
+        group.change(2, MemberChange::Transfer(number(1))).await;
+        group.agree().await;
+        let term = group.member(2).status().term;
+        group.machines[1].power_off(PowerLoss::Unsynced);
+        group.start(0).await;
+        // The lease lasts 1.5 s, and no election can change the term before it ends.
+        world.sleep(SECOND).await;
+        assert_eq!(group.member(0).status().term, term);
+    });
+    run.unwrap();
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over_only_to_a_member_that_can_write() {
+    let run = run(&EngineOptions::seed(14), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
+        group.start_all().await;
+        group.agree().await;
+        let leader = group.leader().await;
+        let term = group.member(leader).status().term;
+        for machine in &group.machines {
+            machine.disk_faults(|faults| faults.hangs = true);
+        }
+        assert!(!group.try_register(leader, 0).await);
+        world.sleep(2 * SECOND).await;
+        for machine in &group.machines {
+            machine.disk_faults(|faults| faults.hangs = false);
+        }
+        group.register_from(leader, 0..1).await;
+        assert_eq!(group.member(leader).status().term, term);
+    });
+    run.unwrap();
+}
+
+#[test]
 fn a_leader_whose_clock_is_wrong_dates_nothing_wrongly() {
     let run = run(&EngineOptions::seed(6), |world| async move {
         let mut group = RaftGroup::new(&world, 3).await;
