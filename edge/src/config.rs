@@ -66,8 +66,10 @@ pub struct Config {
     pub drain: Duration,
     /// Time that the node keeps serving after a stop signal while it reports that it is not ready.
     pub lame_duck: Duration,
-    /// Time that a final stop has to reach central; `None` if the edge is expected back after a stop.
-    pub deregister: Option<Duration>,
+    /// Whether every graceful stop is final, and the edge leaves the registry.
+    pub deregister: bool,
+    /// Time that a final stop has to reach central. The stop of a removed edge is always final.
+    pub deregister_timeout: Duration,
     /// Whether keys with debug permission can see a call's hops, attempts and timings.
     pub debug: bool,
     /// IP geolocation databases; `None` disables geolocation.

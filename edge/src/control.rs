@@ -60,8 +60,12 @@ pub struct ControlOptions {
     pub seeds: Vec<HostPort>,
     /// The host and port at which other nodes reach this node's mesh endpoint.
     pub advertise: HostPort,
-    /// The time that a final stop may take; `None` if the edge is expected back after a stop.
-    pub deregister: Option<Duration>,
+    /// Whether every stop is final, and the edge leaves the registry.
+    pub deregister: bool,
+    /// Signalled when central removes the edge from the mesh, which also makes its stop final.
+    pub removed: StopToken,
+    /// The time that a final stop may take.
+    pub final_stop_timeout: Duration,
     /// Receives the expiry of the node's certificate, in Unix seconds.
     pub certificate_expiry: Gauge,
     /// The source of the expiries of listeners' certificates, which are reported to central.
@@ -197,20 +201,22 @@ impl ControlClient {
                 }
             }
         };
-        let attach_then_deregister = async {
+        let attach_then_finish = async {
             Box::pin(attach).await?;
-            match self.options.deregister {
-                Some(timeout) => Box::pin(self.deregister(timeout)).await,
-                None => Ok(()),
-            }
+            if self.is_stop_final() { Box::pin(self.finish_final_stop()).await } else { Ok(()) }
         };
         tokio::select! {
             biased;
-            result = attach_then_deregister => result,
+            result = attach_then_finish => result,
             never = Box::pin(self.maintain_identity()) => match never {},
             never = self.manage_offline_credit() => match never {},
             never = self.maintain_connections() => match never {},
         }
+    }
+
+    /// Whether no later start could report what this process leaves behind.
+    fn is_stop_final(&self) -> bool {
+        self.options.deregister || self.options.removed.is_requested()
     }
 
     /// Dials the central nodes and runs a session with the nearest one that accepts. The node whose session was `lost`
@@ -269,7 +275,7 @@ impl ControlClient {
         match self.host.timeout(LEAVE_TIMEOUT, session).await {
             Ok(ended) => ended,
             // A final stop attaches again.
-            Err(runtime::Elapsed) if self.options.deregister.is_some() => SessionEnd::Left,
+            Err(runtime::Elapsed) if self.is_stop_final() => SessionEnd::Left,
             Err(runtime::Elapsed) => {
                 tracing::warn!(
                     "left central before everything was acknowledged; the rest is reported at the next start"

@@ -208,7 +208,8 @@ impl BoundEdge {
 
         let snapshots = SnapshotStore::new(identity.region.clone());
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
-        let options = control_options(&config, bound, &metrics, drain);
+        let (removing, removed) = StopHandle::new();
+        let options = control_options(&config, bound, &metrics, drain, removed);
         let mut serving = egress_options(&host, &config, &identity, &metrics).await?;
         serving.via = egress::via_of_mesh(&credentials);
 
@@ -266,6 +267,7 @@ impl BoundEdge {
             listening: Some(listening),
             control: Some(control),
             leaving,
+            removing,
             saving,
             budget_writer: Some(budget_writer),
             closing,
@@ -278,11 +280,14 @@ fn control_options(
     bound: SocketAddr,
     metrics: &EdgeMetrics,
     drain: &StopToken,
+    removed: StopToken,
 ) -> control::ControlOptions {
     control::ControlOptions {
         seeds: config.central.clone(),
         advertise: config.mesh.advertise.clone().unwrap_or_else(|| bound.into()),
         deregister: config.deregister,
+        removed,
+        final_stop_timeout: config.deregister_timeout,
         unknown_usage: metrics.unknown_usage.clone(),
         certificate_expiry: metrics.certificate_expiry.clone(),
         listener_certificates: metrics.certificates.clone(),
@@ -503,6 +508,8 @@ pub struct RunningEdge {
     listening: Option<Task<()>>,
     control: Option<Task<Result<(), ControlError>>>,
     leaving: StopHandle,
+    /// Tells the control client that the edge will not start again.
+    removing: StopHandle,
     /// Stops the writers of what central sends, which it does until the session has ended.
     saving: StopHandle,
     budget_writer: Option<Task<Result<(), StorageError>>>,
@@ -520,7 +527,10 @@ impl RunningEdge {
         tokio::select! {
             biased;
             () = stop.requested() => Ok(()),
-            () = self.edge.retired.notified() => Err(NodeError::Removed),
+            () = self.edge.retired.notified() => {
+                self.removing.stop();
+                Err(NodeError::Removed)
+            }
             ended = ended(&mut self.control) => ended,
             ended = ended(&mut self.budget_writer) => ended,
         }

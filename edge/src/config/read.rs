@@ -102,7 +102,7 @@ table! {
     lame_duck "lame_duck_ms": or(millis!(0, 3_600_000), Duration::ZERO);
     /// Whether every graceful stop is final: the edge settles with central and leaves the registry.
     deregister: or(FLAG, false);
-    /// Time that a final stop keeps trying to reach central.
+    /// Time that a final stop, or that of a removed edge, keeps trying to reach central.
     deregister_timeout "deregister_timeout_ms": or(MILLIS, DEFAULT_DEREGISTER_TIMEOUT);
     /// Whether keys with `debug: true` can get the routing decision, attempts and timings.
     debug: or(FLAG, true);
@@ -138,7 +138,8 @@ table! {
         upstream_ca_file: authorities?,
         drain: drain?,
         lame_duck: lame_duck?,
-        deregister: deregister?.then_some(deregister_timeout?),
+        deregister: deregister?,
+        deregister_timeout: deregister_timeout?,
         debug: debug?,
         geo: geo?,
         dns: dns?,

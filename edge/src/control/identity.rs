@@ -63,7 +63,8 @@ impl ControlClient {
     }
 
     /// Completes a final stop: attaches again until central has all credit and receipts, then leaves the registry.
-    pub(super) async fn deregister(&self, timeout: Duration) -> Result<(), ControlError> {
+    /// Central itself takes a removed edge out of it.
+    pub(super) async fn finish_final_stop(&self) -> Result<(), ControlError> {
         self.session.leave();
         let (_never, running) = StopHandle::new();
         let deregistering = async {
@@ -74,7 +75,7 @@ impl ControlClient {
                     _other => retry.backoff = RECONNECT_BACKOFF.first,
                 }
             }
-            while self.host.formats().supports(Feature::IdentityRequests) {
+            while self.options.deregister && self.host.formats().supports(Feature::IdentityRequests) {
                 match self
                     .request(&DEREGISTRATION, IdentityRequest::Deregister { boot: self.session.boot() })
                     .await
@@ -86,10 +87,11 @@ impl ControlClient {
             }
             Ok(false)
         };
-        match self.host.timeout(timeout, deregistering).await {
+        match self.host.timeout(self.options.final_stop_timeout, deregistering).await {
             Ok(Ok(true)) => tracing::info!("the edge is deregistered; its data directory may be deleted"),
             Ok(Err(error)) => return Err(error),
             Err(runtime::Elapsed) if !self.session.is_settled() => return Err(ControlError::Unsettled),
+            Ok(Ok(false)) if !self.options.deregister => {}
             Ok(Ok(false)) | Err(runtime::Elapsed) => {
                 tracing::warn!(
                     "all credit and receipts are at central, but the edge stays listed; see `portolan nodes delete`"

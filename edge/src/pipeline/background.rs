@@ -78,8 +78,7 @@ pub(crate) fn locator_id(id: &str, number: u32) -> String {
 
 impl BackgroundResponses {
     pub(crate) fn new(store: &Arc<ResponseStore>, pending: &WaitGroup, config: &Config) -> Self {
-        let disk =
-            config.deregister.is_none().then(|| Storage::Disk(store.node.host.clone(), config.data.clone()));
+        let disk = (!config.deregister).then(|| Storage::Disk(store.node.host.clone(), config.data.clone()));
         Self {
             suspended: store
                 .bucket

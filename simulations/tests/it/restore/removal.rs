@@ -17,7 +17,10 @@ fn a_lost_edge_stops_no_other_and_lost_members_cannot_return() {
 
 #[test]
 fn a_removed_region_returns_its_credit_although_it_had_the_leader() {
-    run(&EngineOptions::seed(3), |world| Box::pin(removed(world))).unwrap();
+    // With the first seed, the edge is attached to the removed member when it stops.
+    for seed in [3, 4] {
+        run(&EngineOptions::seed(seed), |world| Box::pin(removed(world))).unwrap();
+    }
 }
 
 #[test]
