@@ -120,6 +120,8 @@ enum RawYaml {
     Bool(bool),
     Number(String),
     Text(String),
+    /// Text that is to be taken from the source, because the parser read it as another type.
+    Verbatim,
     List(Vec<PositionedYaml>),
     Map(Vec<(FieldKey, PositionedYaml)>),
 }
@@ -138,6 +140,9 @@ impl From<YamlNode> for PositionedYaml {
         let at = to_position(spanned.referenced);
         let Tagged(raw, tag) = spanned.value;
         let is_scalar = !matches!(raw, RawYaml::List(_) | RawYaml::Map(_));
+        // `!str` means the same as `!!str`, which is the only spelling that the parser knows.
+        let is_verbatim = is_scalar && tag.as_deref() == Some("!str") && !matches!(raw, RawYaml::Text(_));
+        let raw = if is_verbatim { RawYaml::Verbatim } else { raw };
         let node = Self { at, written, raw };
         match tag.as_deref().and_then(application_tag).filter(|_tag| is_scalar) {
             None => node,
@@ -169,6 +174,9 @@ fn to_value(positioned: PositionedYaml, text: &str) -> SettingValue {
             ValueKind::Number(written(positioned.written, text).map_or(fallback, str::to_owned))
         }
         RawYaml::Text(value) => ValueKind::Text(value),
+        RawYaml::Verbatim => {
+            ValueKind::Text(written(positioned.written, text).unwrap_or_default().to_owned())
+        }
         RawYaml::List(items) => ValueKind::List(items.into_iter().map(|item| to_value(item, text)).collect()),
         RawYaml::Map(fields) => {
             let field = |(key, value): (FieldKey, PositionedYaml)| {
@@ -230,6 +238,14 @@ impl<'de> Visitor<'de> for RawVisitor {
         Ok(RawYaml::Number(value.to_string()))
     }
 
+    fn visit_i128<E>(self, value: i128) -> Result<RawYaml, E> {
+        Ok(RawYaml::Number(value.to_string()))
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<RawYaml, E> {
+        Ok(RawYaml::Number(value.to_string()))
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<RawYaml, E> {
         Ok(RawYaml::Number(value.to_string()))
     }
@@ -272,6 +288,23 @@ mod tests {
         assert_eq!(fields[2].1.kind, ValueKind::Number("12".into()));
         assert_eq!(fields[2].1.at.line, 5);
         assert_eq!(value.position_of("a[1].nothing"), SourcePosition { line: 3, column: 5 });
+    }
+
+    #[test]
+    fn integers_of_any_width_keep_their_digits() {
+        let wide = ["18446744073709551616", "-9223372036854775809", "0xFFFFFFFFFFFFFFFFFF", &"9".repeat(50)];
+        for written in wide {
+            assert_eq!(yaml(written).unwrap().kind, ValueKind::Number(written.into()));
+        }
+    }
+
+    #[test]
+    fn the_tag_of_text_may_have_one_exclamation_mark() {
+        for (written, text) in [("true", "true"), ("null", "null"), ("1.50", "1.50"), ("'a b'", "a b")] {
+            for tag in ["!str", "!!str"] {
+                assert_eq!(yaml(&format!("{tag} {written}")).unwrap().kind, ValueKind::Text(text.into()));
+            }
+        }
     }
 
     #[test]
