@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum as _;
+use workspace_hack as _;
 
 use super::*;
 use crate::fault::PlanetFault;
