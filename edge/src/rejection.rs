@@ -81,7 +81,7 @@ impl Rejection {
 
     /// Adds the id under which the upstream knows the failed request.
     pub(crate) fn with_upstream_request_id(mut self, id: Option<&str>) -> Self {
-        if let Some(id) = id.and_then(|id| HeaderValue::from_str(id).ok()) {
+        if let Some(id) = id.and_then(|id| HeaderValue::from_bytes(id.as_bytes()).ok()) {
             self.0.headers.get_or_insert_default().insert(egress::call::headers::UPSTREAM_REQUEST_ID, id);
         }
         self

@@ -183,7 +183,8 @@ fn checked_headers(request: &PlaygroundRequest) -> Result<Vec<(String, String)>,
     }
     let mut headers = vec![("content-type".to_owned(), "application/json".to_owned())];
     for (name, value) in &request.headers {
-        let (Ok(name), Ok(_value)) = (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) else {
+        let (Ok(name), Ok(_value)) = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value.as_bytes()))
+        else {
             return Err(AdminError::unprocessable(
                 "headers: a name or a value has characters that HTTP forbids",
             ));

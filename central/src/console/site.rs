@@ -286,7 +286,7 @@ mod tests {
         let client = |peer: &str, lines: &[&str]| {
             let mut headers = HeaderMap::new();
             for line in lines {
-                headers.append("x-forwarded-for", HeaderValue::from_str(line).unwrap());
+                headers.append("x-forwarded-for", HeaderValue::from_bytes(line.as_bytes()).unwrap());
             }
             let address = site("https://h/").client_address(peer.parse().unwrap(), &headers);
             address.map_or_else(String::new, |address| address.to_string())
@@ -309,7 +309,8 @@ mod tests {
     fn a_cookie_counts_only_under_its_own_name_and_once() {
         let public = site("https://example.com");
         let read = |values: &[&str]| {
-            let headers: HeaderMap = values.iter().map(|value| (COOKIE, value.parse().unwrap())).collect();
+            let headers: HeaderMap =
+                values.iter().map(|value| (COOKIE, value.as_bytes().try_into().unwrap())).collect();
             public.cookie(&headers, "session").map(str::to_owned)
         };
         assert_eq!(read(&["a=é", "b=2; __Host-portolan-session=s"]).as_deref(), Some("s"));

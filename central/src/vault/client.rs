@@ -227,7 +227,7 @@ impl VaultClient {
             return Err(VaultError::Unavailable(FetchErrorKind::Timeout(REQUEST_TIMEOUT).to_string()));
         }
         if let Some(namespace) = &self.config.namespace {
-            request = request.header("x-vault-namespace", namespace);
+            request = request.header("x-vault-namespace", namespace.as_bytes());
         }
         // Vault Agent can be set to reject requests without this header.
         let request = request.header("x-vault-request", "true").body(body);
@@ -281,7 +281,7 @@ fn asks_to_retry(status: StatusCode) -> bool {
 }
 
 fn token_header(token: &str) -> Result<HeaderValue, VaultError> {
-    let mut header = HeaderValue::from_str(token)
+    let mut header = HeaderValue::from_bytes(token.as_bytes())
         .map_err(|_invalid| VaultError::Login("the token is not one line of ASCII".to_owned()))?;
     header.set_sensitive(true);
     Ok(header)

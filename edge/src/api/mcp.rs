@@ -45,7 +45,10 @@ fn challenge(catalog: &Catalog, uri: &Uri, host: Option<&HeaderValue>) -> Option
     let (origin, issuers) = resource(catalog, uri, host)?;
     let scopes = scopes(catalog, &issuers).join(" ");
     let scope = if scopes.is_empty() { scopes } else { format!(r#", scope="{scopes}""#) };
-    format!(r#"Bearer resource_metadata="{origin}{MCP_METADATA}{}"{scope}"#, uri.path()).try_into().ok()
+    format!(r#"Bearer resource_metadata="{origin}{MCP_METADATA}{}"{scope}"#, uri.path())
+        .into_bytes()
+        .try_into()
+        .ok()
 }
 
 /// The scopes to request from the first issuer, which is the one that clients use: its `client_scopes`, or else those

@@ -139,7 +139,7 @@ async fn wait_for_configuration(edge: &Edge, request: &RelayedRequest) {
 /// Central has refused every header that is not valid.
 fn header_map(pairs: &[(String, String)]) -> HeaderMap {
     let parse = |(name, value): &(String, String)| {
-        Some((name.parse::<HeaderName>().ok()?, value.parse::<HeaderValue>().ok()?))
+        Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
     };
     pairs.iter().filter_map(parse).collect()
 }

@@ -55,7 +55,7 @@ mod tests {
             parse(
                 &values
                     .iter()
-                    .map(|value| (IDEMPOTENCY_KEY.parse().unwrap(), value.parse().unwrap()))
+                    .map(|value| (IDEMPOTENCY_KEY.parse().unwrap(), value.as_bytes().try_into().unwrap()))
                     .collect(),
             )
         };

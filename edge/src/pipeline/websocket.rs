@@ -44,7 +44,7 @@ pub(crate) fn handshake(head: &Parts) -> Result<HeaderMap, Rejection> {
     ];
     Ok(headers
         .into_iter()
-        .filter_map(|(name, value)| Some((name, HeaderValue::from_str(value?).ok()?)))
+        .filter_map(|(name, value)| Some((name, HeaderValue::from_bytes(value?.as_bytes()).ok()?)))
         .collect())
 }
 

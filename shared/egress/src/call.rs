@@ -392,7 +392,9 @@ impl UpstreamAttempt<'_> {
             passthrough::redirect_to_route(&mut headers, &instance.spec.origin, self.call.model.as_str());
         }
         self.add_call_headers(&parts.headers, &mut headers);
-        if let Some(id) = progress.request_id.take().and_then(|id| HeaderValue::try_from(id).ok()) {
+        if let Some(id) =
+            progress.request_id.take().and_then(|id| HeaderValue::from_bytes(id.as_bytes()).ok())
+        {
             headers.insert(headers::UPSTREAM_REQUEST_ID, id);
         }
         if let Some(auth) = &auth {

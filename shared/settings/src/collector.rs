@@ -144,7 +144,7 @@ fn allowed_name(name: &str) -> Result<HeaderName, String> {
 }
 
 fn header_value(given: &str) -> Result<HeaderValue, String> {
-    let value = HeaderValue::from_str(given.trim()).ok().filter(|value| !value.is_empty());
+    let value = HeaderValue::from_bytes(given.trim().as_bytes()).ok().filter(|value| !value.is_empty());
     let mut value = value.ok_or("is not a header value; give one line of text")?;
     value.set_sensitive(true);
     Ok(value)
@@ -165,6 +165,12 @@ mod tests {
         assert_eq!(config.headers["x-team"], "sesame");
         assert_eq!(config.header_files["authorization"], PathBuf::from("token"));
         assert!(!format!("{config:?}").contains("sesame"));
+    }
+
+    #[test]
+    fn a_header_may_have_text_outside_ascii() {
+        let config = read("endpoint = 'http://c:4318'\nheaders = { x-team = 'Büro' }").unwrap();
+        assert_eq!(config.headers["x-team"].as_bytes(), "Büro".as_bytes());
     }
 
     #[test]

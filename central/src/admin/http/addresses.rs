@@ -86,7 +86,7 @@ fn member_addresses(state: &ReplicatedState) -> Option<HeaderValue> {
     let announced = &state.identities().admin_addresses.0;
     let known = state.registry().members.values().filter_map(|member| announced.get(&member.name));
     let listed: Vec<_> = known.take(MAX_LISTED_MEMBERS).map(String::as_str).collect();
-    HeaderValue::from_str(&listed.join(",")).ok().filter(|value| !value.is_empty())
+    HeaderValue::from_bytes(listed.join(",").as_bytes()).ok().filter(|value| !value.is_empty())
 }
 
 #[cfg(test)]

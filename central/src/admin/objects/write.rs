@@ -213,7 +213,7 @@ impl ObjectWrite {
         let location = is_created.then(|| format!("{}/{}", list_path(self.kind), objects::name_of(&self.id)));
         let mut headers = HeaderMap::new();
         for (name, value) in [(ETAG, etag), (LOCATION, location)] {
-            if let Some(value) = value.and_then(|value| HeaderValue::try_from(value).ok()) {
+            if let Some(value) = value.and_then(|value| HeaderValue::try_from(value.into_bytes()).ok()) {
                 headers.insert(name, value);
             }
         }

@@ -104,7 +104,7 @@ impl ClickHouseServer {
 fn header(text: &str) -> Result<HeaderValue, ClickHouseError> {
     let wrong =
         |_text| ClickHouseError::Password("the user or password is not a valid header value".to_owned());
-    HeaderValue::from_str(text).map_err(wrong)
+    HeaderValue::from_bytes(text.as_bytes()).map_err(wrong)
 }
 
 /// Builds an error from the server's response, on one line and with the password redacted.

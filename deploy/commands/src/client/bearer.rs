@@ -83,7 +83,7 @@ impl AdminClient {
 }
 
 pub(super) fn authorize(request: Builder, token: Option<&str>) -> Builder {
-    match token.and_then(|token| HeaderValue::from_str(&format!("Bearer {token}")).ok()) {
+    match token.and_then(|token| HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).ok()) {
         Some(value) => request.header(AUTHORIZATION, value),
         None => request,
     }

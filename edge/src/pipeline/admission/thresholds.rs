@@ -81,7 +81,7 @@ pub(crate) fn evaluate(
                 notice.push_str("; off=");
                 notice.push_str(&feature_names(&off).join(","));
             }
-            effects.notices.extend(HeaderValue::try_from(notice));
+            effects.notices.extend(HeaderValue::try_from(notice.into_bytes()));
         }
         effects.downgrade.disabled_features.append(&mut off);
     }

@@ -34,7 +34,7 @@ pub(crate) fn header(losses: &LossReport) -> Option<HeaderValue> {
         }
         value.push_str(one);
     }
-    (!value.is_empty()).then(|| HeaderValue::try_from(value).ok()).flatten()
+    (!value.is_empty()).then(|| HeaderValue::try_from(value.into_bytes()).ok()).flatten()
 }
 
 fn more(count: usize) -> String {

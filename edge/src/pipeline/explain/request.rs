@@ -89,7 +89,7 @@ fn headers(given: &[(String, String)]) -> Result<HeaderMap, String> {
     for (name, value) in given {
         let invalid = |error: &dyn std::fmt::Display| format!("the header {name:?} is not valid: {error}");
         let parsed = HeaderName::try_from(name).map_err(|error| invalid(&error))?;
-        let value = HeaderValue::try_from(value).map_err(|error| invalid(&error))?;
+        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|error| invalid(&error))?;
         headers.try_append(parsed, value).map_err(|error| invalid(&error))?;
     }
     // A claim on an idempotency key would outlive the explanation.

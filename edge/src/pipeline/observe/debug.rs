@@ -101,7 +101,7 @@ impl<'a> DebugInfo<'a> {
     }
 
     pub(crate) fn into_header(self) -> Option<HeaderValue> {
-        HeaderValue::try_from(self.into_json(MAX_HEADER_BYTES)?).ok()
+        HeaderValue::try_from(self.into_json(MAX_HEADER_BYTES)?.into_bytes()).ok()
     }
 
     /// The output as a comment of an event stream.

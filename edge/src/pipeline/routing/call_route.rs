@@ -437,7 +437,7 @@ fn add_deprecation(lifecycle: Lifecycle, now: WallMs, headers: &mut HeaderMap) {
 }
 
 fn set_header(headers: &mut HeaderMap, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         headers.insert(name, value);
     }
 }

@@ -88,7 +88,7 @@ pub(super) fn add_headers(call: &McpCall, headers: &mut HeaderMap) -> Option<()>
         headers.append(name, HeaderValue::from_maybe_shared(shared.slice_ref(value.as_bytes())).ok()?);
     }
     for (name, value) in call.caller.0.iter().flat_map(|caller| &caller.headers) {
-        let mut value = HeaderValue::from_str(value).ok()?;
+        let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         value.set_sensitive(true);
         headers.insert(name.parse::<HeaderName>().ok()?, value);
     }

@@ -65,7 +65,7 @@ pub fn replace_addresses(headers: &mut HeaderMap, replace: impl Fn(&str) -> Opti
             name if ADDRESS_HEADERS.contains(&name) => replace(text),
             _other => None,
         };
-        if let Some(replaced) = replaced.and_then(|text| HeaderValue::try_from(text).ok()) {
+        if let Some(replaced) = replaced.and_then(|text| HeaderValue::try_from(text.into_bytes()).ok()) {
             *value = replaced;
         }
     }

@@ -53,5 +53,21 @@ impl PreparedHead {
 }
 
 fn parse_headers(overrides: &RequestOverrides) -> Option<Vec<(HeaderName, HeaderValue)>> {
-    overrides.headers.iter().map(|(name, value)| Some((name.parse().ok()?, value.parse().ok()?))).collect()
+    overrides
+        .headers
+        .iter()
+        .map(|(name, value)| Some((name.parse().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_configured_header_may_have_text_outside_ascii() {
+        let headers = [("x-title".to_owned(), "Büro 東京".to_owned())].into();
+        let parsed = parse_headers(&RequestOverrides { headers, ..RequestOverrides::default() }).unwrap();
+        assert_eq!(parsed[0].1.as_bytes(), "Büro 東京".as_bytes());
+    }
 }

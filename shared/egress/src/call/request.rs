@@ -85,7 +85,7 @@ pub(crate) fn build(
     }
     let trace = match span {
         Some(span) => HeaderValue::try_from(span.to_string()).ok(),
-        None => call.traceparent.as_ref().and_then(|value| HeaderValue::from_str(value).ok()),
+        None => call.traceparent.as_ref().and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok()),
     };
     if let Some(value) = trace {
         headers.insert(const { HeaderName::from_static("traceparent") }, value);

@@ -227,7 +227,7 @@ impl EgressState {
             body.map_or_else(|| ("GET", Bytes::new()), |json| ("POST", json.to_string().into()));
         let mut head = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
         for (name, value) in spec.request.headers.iter().filter(|_| is_own_port) {
-            head = head.header(name, value);
+            head = head.header(name, value.as_bytes());
         }
         let mut request = head.body(body.clone()).map_err(|why| failed(&why))?;
         api::add_required_headers(spec.dialect, request.headers_mut());

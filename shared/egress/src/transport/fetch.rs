@@ -129,8 +129,8 @@ impl<'a> HttpCall<'a> {
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.target = self.target.and_then(|(origin, mut request)| {
             let name = HeaderName::try_from(name).map_err(|_invalid| "a header's name")?;
-            let mut value =
-                HeaderValue::try_from(value).map_err(|_invalid| "a credential or another header")?;
+            let mut value = HeaderValue::from_bytes(value.as_bytes())
+                .map_err(|_invalid| "a credential or another header")?;
             value.set_sensitive(true);
             request.headers_mut().insert(name, value);
             Ok((origin, request))

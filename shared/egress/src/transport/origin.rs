@@ -63,7 +63,7 @@ impl FromStr for Origin {
         }
         let host = authority.host().trim_matches(['[', ']']).to_owned();
         let port = authority.port_u16().unwrap_or(if tls { 443 } else { 80 });
-        let host_header = HeaderValue::from_str(authority.as_str())
+        let host_header = HeaderValue::from_bytes(authority.as_str().as_bytes())
             .map_err(|_bad| ParseOriginError { why: "its host is not a valid header value" })?;
         let prefix = path.map_or("", |path| path.path()).trim_end_matches('/').to_owned();
         Ok(Self {

@@ -98,7 +98,7 @@ impl GuardCheck<'_> {
                 Auth::Header { name, prefix } => (name.as_str(), prefix.as_str()),
                 _unsupported => return None,
             };
-            let mut value = HeaderValue::try_from(format!("{prefix}{key}")).ok()?;
+            let mut value = HeaderValue::try_from(format!("{prefix}{key}").into_bytes()).ok()?;
             value.set_sensitive(true);
             head = head.header(name, value);
         }

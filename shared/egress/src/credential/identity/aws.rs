@@ -70,7 +70,7 @@ async fn container(client: &TokenClient, url: &str) -> Result<Issued, String> {
     };
     let mut head = Request::get(url);
     if let Some(token) = authorization {
-        head = head.header(AUTHORIZATION, token);
+        head = head.header(AUTHORIZATION, token.into_bytes());
     }
     let endpoint = Endpoint { client, name: "the AWS container credentials endpoint" };
     endpoint.send(head, String::new(), |body| aws_metadata_credential(body, host.wall())).await
