@@ -48,7 +48,11 @@ impl Consensus {
 }
 
 fn has_successor(metrics: &RaftMetrics<Types>) -> bool {
+    metrics.membership_config.voter_ids().any(|id| id != metrics.id && keeps_writing(metrics, id))
+}
+
+/// Whether a follower has written the whole log, or more of it than the leader.
+pub(super) fn keeps_writing(metrics: &RaftMetrics<Types>, follower: u64) -> bool {
     let written = |id: u64| Some(metrics.replication.as_ref()?.get(&id)?.as_ref()?.index);
-    let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
-    others.map(written).any(|theirs| theirs >= metrics.last_log_index || theirs > written(metrics.id))
+    written(follower) >= metrics.last_log_index || written(follower) > written(metrics.id)
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use wire::control::{NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
 
+use super::heartbeat::keeps_writing;
 use super::propose::ProposeError;
 use super::protocol::{MemberEnvelope, MemberRequest, MemberResponse};
 use super::types::{MemberAddr, Types};
@@ -104,7 +105,7 @@ pub enum MemberError {
     /// The leader changed during the operation, so the outcome is unknown.
     #[error("central's leader changed during the membership change")]
     Moved,
-    /// Another membership change is in progress.
+    /// Another membership change, or the leader's first entry, is not committed yet.
     #[error("another membership change is in progress")]
     Busy,
     /// The change was rejected or only partly applied.
@@ -404,7 +405,10 @@ impl Consensus {
         let here = here.map(|member| &member.node.region);
         let others = status.members.iter().filter(|member| member.is_voter && member.id != status.id);
         let far = |member: &MemberStatus| Some(&member.node.region) != here;
-        let Some(best) = others.max_by_key(|member| (far(member), member.matched, member.id)) else { return };
+        let (metrics, is_stalled) = (self.metrics(), self.host().is_disk_stalled());
+        let can_write = |member: &MemberStatus| is_stalled && keeps_writing(&metrics, member.id.0);
+        let best = others.max_by_key(|member| (can_write(member), far(member), member.matched, member.id));
+        let Some(best) = best else { return };
         let NodeId(to) = best.id;
         tracing::warn!(to, why, "transferring leadership");
         // This fails only if the member stops.
@@ -441,9 +445,9 @@ fn to_member_error(error: RaftError<Types, ClientWriteError<Types>>) -> MemberEr
         RaftError::APIError(
             ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),
         ) => MemberError::Moved,
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(
-            _,
-        ))) => MemberError::Busy,
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+        )) => MemberError::Busy,
         other => MemberError::Failed(other.to_string()),
     }
 }

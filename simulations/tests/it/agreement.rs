@@ -229,6 +229,25 @@ fn a_restarted_follower_adopts_the_highest_term_although_its_last_leader_has_a_l
 }
 
 #[test]
+fn a_change_of_members_waits_for_a_new_leaders_first_entry() {
+    let run = run(&EngineOptions::seed(15), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
+        group.start_all().await;
+        let leader = group.leader().await;
+        let successor = other_than(leader);
+        for machine in &group.machines {
+            machine.disk_faults(|faults| faults.sync_takes = 100 * MS);
+        }
+        group.change(leader, MemberChange::Transfer(number(successor))).await;
+        while !group.member(successor).is_leader() {
+            world.sleep(MS).await;
+        }
+        assert_eq!(group.ask_to_change(successor, MemberChange::Remove(number(leader))).await, Ok(()));
+    });
+    run.unwrap();
+}
+
+#[test]
 fn a_leader_whose_disk_hangs_hands_over_only_to_a_member_that_can_write() {
     let run = run(&EngineOptions::seed(14), |world| async move {
         let mut group = RaftGroup::new(&world, 3).await;
