@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::value::RawValue;
-
 use super::error::McpError;
 use super::headers::{self, MAX_PARAM_HEADERS, PARAM_PREFIX, RequestHeaders};
 use super::value::Json;
@@ -51,8 +49,8 @@ impl ParamHeaders {
 
     fn of_properties(schema: &Members<'_>, levels: usize, seen: &mut BTreeSet<String>) -> Option<Self> {
         let mut found = Vec::new();
-        for (name, property) in members(schema.get("properties").map(|raw| raw.get())) {
-            let property = members(Some(property.get()));
+        for (name, property) in members(schema.get("properties").copied()) {
+            let property = members(Some(property));
             if property.contains_key(ANNOTATION) {
                 let header = header_name(&property)?;
                 (seen.insert(header.clone()) && seen.len() <= MAX_PARAM_HEADERS).then_some(())?;
@@ -70,7 +68,7 @@ impl ParamHeaders {
         let mut values = Vec::new();
         let arguments = members(arguments.filter(|_arguments| !self.0.is_empty()));
         for (name, property) in &self.0 {
-            let argument = arguments.get(name).map(|raw| raw.get());
+            let argument = arguments.get(name).copied();
             match property {
                 Property::Header(header) => values.push(ParamValue::new(header, argument)?),
                 Property::Nested(nested) => values.extend(nested.values(argument)?),
@@ -109,19 +107,20 @@ impl<'h> ParamValue<'h> {
     }
 }
 
-type Members<'a> = BTreeMap<String, &'a RawValue>;
+type Members<'a> = BTreeMap<String, &'a str>;
 
 /// The members of an object of any size; none for another value.
 fn members(value: Option<&str>) -> Members<'_> {
-    value
-        .filter(|raw| raw.starts_with('{'))
-        .and_then(|raw| serde_json::from_str(raw).ok())
-        .unwrap_or_default()
+    let mut members = Members::new();
+    let read = json::for_each_member(value.unwrap_or_default(), |key, value| {
+        members.extend(json::string::decode(key).map(|name| (name.into_owned(), value)));
+    });
+    if read.is_some() { members } else { Members::new() }
 }
 
 /// The header of an annotated property, which must be a string, an integer or a boolean.
 fn header_name(property: &Members<'_>) -> Option<String> {
-    let text = |name: &str| Json::Raw(property.get(name)?.get()).as_str();
+    let text = |name: &str| Json::Raw(property.get(name)?).as_str();
     let token = text(ANNOTATION)?;
     // The characters of a token, from RFC 9110 §5.6.2.
     let is_token =
