@@ -3,6 +3,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{Location, Spanned, Tagged};
 
@@ -140,9 +142,12 @@ impl From<YamlNode> for PositionedYaml {
         let at = to_position(spanned.referenced);
         let Tagged(raw, tag) = spanned.value;
         let is_scalar = !matches!(raw, RawYaml::List(_) | RawYaml::Map(_));
-        // `!str` means the same as `!!str`, which is the only spelling that the parser knows.
-        let is_verbatim = is_scalar && tag.as_deref() == Some("!str") && !matches!(raw, RawYaml::Text(_));
-        let raw = if is_verbatim { RawYaml::Verbatim } else { raw };
+        // The parser knows these tags only with two exclamation marks.
+        let raw = match (tag.as_deref(), raw) {
+            (Some("!str"), RawYaml::Null | RawYaml::Bool(_) | RawYaml::Number(_)) => RawYaml::Verbatim,
+            (Some("!binary"), RawYaml::Text(text)) => RawYaml::Text(decode_binary(&text).unwrap_or(text)),
+            (_other, raw) => raw,
+        };
         let node = Self { at, written, raw };
         match tag.as_deref().and_then(application_tag).filter(|_tag| is_scalar) {
             None => node,
@@ -152,6 +157,10 @@ impl From<YamlNode> for PositionedYaml {
             }
         }
     }
+}
+
+fn decode_binary(base64: &str) -> Option<String> {
+    String::from_utf8(STANDARD.decode(base64.split_whitespace().collect::<String>()).ok()?).ok()
 }
 
 /// The name of a tag that the parser does not interpret.
@@ -304,6 +313,13 @@ mod tests {
             for tag in ["!str", "!!str"] {
                 assert_eq!(yaml(&format!("{tag} {written}")).unwrap().kind, ValueKind::Text(text.into()));
             }
+        }
+    }
+
+    #[test]
+    fn the_tag_of_base64_may_have_one_exclamation_mark() {
+        for written in ["!binary aGk=", "!!binary aGk=", "!binary |\n  aG\n  k=\n"] {
+            assert_eq!(yaml(written).unwrap().kind, ValueKind::Text("hi".into()), "{written}");
         }
     }
 
