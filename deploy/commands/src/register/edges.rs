@@ -104,7 +104,7 @@ impl EdgeClient {
             message: format!("the edge at {}:{}: {why}", origin.host(), origin.port()),
         };
         let request = Request::post(format!("/v1/replicas/{action}"))
-            .header(AUTHORIZATION, &self.authorization)
+            .header(AUTHORIZATION, self.authorization.as_bytes())
             .header(CONTENT_TYPE, "application/json")
             .body(Bytes::from(body.to_string()))
             .map_err(|error| failed(&error))?;

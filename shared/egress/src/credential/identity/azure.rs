@@ -42,8 +42,10 @@ async fn managed_identity(client: &TokenClient, scope: &str) -> Result<Issued, S
     params.extend(environment.get(CLIENT_ID).map(|id| ("client_id", id)));
     let query = oauth2::form(&params);
     let head = if let Some(url) = environment.get("IDENTITY_ENDPOINT") {
-        Request::get(format!("{url}?api-version=2019-08-01&{query}"))
-            .header("x-identity-header", required(environment, "IDENTITY_HEADER", "IDENTITY_ENDPOINT")?)
+        Request::get(format!("{url}?api-version=2019-08-01&{query}")).header(
+            "x-identity-header",
+            required(environment, "IDENTITY_HEADER", "IDENTITY_ENDPOINT")?.as_bytes(),
+        )
     } else {
         let base = environment.get("AZURE_POD_IDENTITY_AUTHORITY_HOST").unwrap_or("http://169.254.169.254");
         let base = base.trim_end_matches('/');
