@@ -16,6 +16,8 @@ mod session;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{Backoff, Mono, Name, Role};
@@ -62,8 +64,8 @@ pub struct ControlOptions {
     pub advertise: HostPort,
     /// Whether every stop is final, and the edge leaves the registry.
     pub deregister: bool,
-    /// Signalled when central removes the edge from the mesh, which also makes its stop final.
-    pub removed: StopToken,
+    /// Set once the edge is removed from the mesh, which also makes its stop final.
+    pub is_removed: Arc<AtomicBool>,
     /// The time that a final stop may take.
     pub final_stop_timeout: Duration,
     /// Receives the expiry of the node's certificate, in Unix seconds.
@@ -216,7 +218,7 @@ impl ControlClient {
 
     /// Whether no later start could report what this process leaves behind.
     fn is_stop_final(&self) -> bool {
-        self.options.deregister || self.options.removed.is_requested()
+        self.options.deregister || self.options.is_removed.load(Ordering::Relaxed)
     }
 
     /// Dials the central nodes and runs a session with the nearest one that accepts. The node whose session was `lost`

@@ -86,6 +86,7 @@ pub struct BoundEdge {
     geo: Option<geodns::GeoService>,
     gate: Option<StartGate>,
     own_relay: Option<InProcessRelay>,
+    is_removed: Arc<AtomicBool>,
 }
 
 impl BoundEdge {
@@ -116,6 +117,7 @@ impl BoundEdge {
                 geo,
                 gate: None,
                 own_relay: None,
+                is_removed: Arc::default(),
             })
         })
     }
@@ -123,6 +125,11 @@ impl BoundEdge {
     /// Gives the edge the relay of the central node in this process, so that calls to that node bypass the mesh.
     pub fn set_own_relay(&mut self, relay: InProcessRelay) {
         self.own_relay = Some(relay);
+    }
+
+    /// Shares the flag that says that this machine was removed from the mesh, which its central node may learn first.
+    pub fn share_removal(&mut self, is_removed: Arc<AtomicBool>) {
+        self.is_removed = is_removed;
     }
 
     /// Accepts no client until the edge is warm and has `epoch` from central, or 10 s have passed. The receiver
@@ -200,7 +207,18 @@ impl BoundEdge {
         background: &StopToken,
     ) -> Result<RunningEdge, NodeError> {
         let bound = self.mesh_address()?;
-        let Self { host, config, credentials, identity, listeners, endpoint, geo, gate, own_relay } = self;
+        let Self {
+            host,
+            config,
+            credentials,
+            identity,
+            listeners,
+            endpoint,
+            geo,
+            gate,
+            own_relay,
+            is_removed,
+        } = self;
         let host = egress::UpstreamTls::add_to_host(&host, config.upstream_ca_file.as_deref()).await;
         let host = host.map_err(NodeError::UpstreamCa)?;
         let metrics = EdgeMetrics::new();
@@ -208,8 +226,7 @@ impl BoundEdge {
 
         let snapshots = SnapshotStore::new(identity.region.clone());
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
-        let (removing, removed) = StopHandle::new();
-        let options = control_options(&config, bound, &metrics, drain, removed);
+        let options = control_options(&config, bound, &metrics, drain, Arc::clone(&is_removed));
         let mut serving = egress_options(&host, &config, &identity, &metrics).await?;
         serving.via = egress::via_of_mesh(&credentials);
 
@@ -238,6 +255,7 @@ impl BoundEdge {
             stall_monitor: StallMonitor::default(),
             own_relay,
             lame_duck: AtomicBool::new(false),
+            is_removed,
             draining: drain.clone(),
         };
         let edge = Arc::new(Edge::start(node, &config, budgets, links, serving, background));
@@ -267,7 +285,6 @@ impl BoundEdge {
             listening: Some(listening),
             control: Some(control),
             leaving,
-            removing,
             saving,
             budget_writer: Some(budget_writer),
             closing,
@@ -280,13 +297,13 @@ fn control_options(
     bound: SocketAddr,
     metrics: &EdgeMetrics,
     drain: &StopToken,
-    removed: StopToken,
+    is_removed: Arc<AtomicBool>,
 ) -> control::ControlOptions {
     control::ControlOptions {
         seeds: config.central.clone(),
         advertise: config.mesh.advertise.clone().unwrap_or_else(|| bound.into()),
         deregister: config.deregister,
-        removed,
+        is_removed,
         final_stop_timeout: config.deregister_timeout,
         unknown_usage: metrics.unknown_usage.clone(),
         certificate_expiry: metrics.certificate_expiry.clone(),
@@ -508,8 +525,6 @@ pub struct RunningEdge {
     listening: Option<Task<()>>,
     control: Option<Task<Result<(), ControlError>>>,
     leaving: StopHandle,
-    /// Tells the control client that the edge will not start again.
-    removing: StopHandle,
     /// Stops the writers of what central sends, which it does until the session has ended.
     saving: StopHandle,
     budget_writer: Option<Task<Result<(), StorageError>>>,
@@ -527,10 +542,7 @@ impl RunningEdge {
         tokio::select! {
             biased;
             () = stop.requested() => Ok(()),
-            () = self.edge.retired.notified() => {
-                self.removing.stop();
-                Err(NodeError::Removed)
-            }
+            () = self.edge.retired.notified() => Err(NodeError::Removed),
             ended = ended(&mut self.control) => ended,
             ended = ended(&mut self.budget_writer) => ended,
         }

@@ -19,6 +19,8 @@ mod setup;
 pub(crate) mod state;
 
 use std::io::IsTerminal as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::Epoch;
@@ -144,6 +146,7 @@ async fn run_member(
         relay: central.relay(),
         health: central.config_health(),
         has_vault: configs.central.vault.is_some(),
+        is_removed: Arc::default(),
     };
 
     let consensus = central.consensus();
@@ -155,9 +158,12 @@ async fn run_member(
         ended
     };
     let central = async {
-        let ended = central_host.scope(central.run_until(central_stop)).await.map_err(central_failed);
+        let ended = central_host.scope(central.run_until(central_stop)).await;
+        gateway
+            .is_removed
+            .fetch_or(ended.as_ref().is_err_and(CentralNodeError::is_removal), Ordering::Relaxed);
         stop_edge.stop();
-        ended
+        ended.map_err(central_failed)
     };
     let interrupted = async {
         stop.requested().await;
@@ -191,6 +197,7 @@ struct Gateway<'a> {
     relay: InProcessRelay,
     health: ConfigHealth,
     has_vault: bool,
+    is_removed: Arc<AtomicBool>,
 }
 
 impl Gateway<'_> {
@@ -232,6 +239,7 @@ impl Gateway<'_> {
         info.reload_error = reloader.error();
         info.save(self.dir)?;
         bound.edge.set_own_relay(self.relay.clone());
+        bound.edge.share_removal(Arc::clone(&self.is_removed));
         let accepting = bound.edge.accept_after(epoch);
         let control = async {
             if accepting.await.is_ok() {

@@ -1,5 +1,6 @@
 //! The edge's identity and address over time: certificate renewal, a changing advertised address, and deregistration.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::{Feature, Role, WallMs};
@@ -87,7 +88,14 @@ impl ControlClient {
             }
             Ok(false)
         };
-        match self.host.timeout(self.options.final_stop_timeout, deregistering).await {
+        let finished = self.host.timeout(self.options.final_stop_timeout, deregistering).await;
+        // The process exits with the error of its removal, which would hide this one.
+        if self.options.is_removed.load(Ordering::Relaxed) && !self.session.is_settled() {
+            tracing::warn!(
+                "central did not receive all credit and receipts of this removed edge; see `portolan budgets leases lost`"
+            );
+        }
+        match finished {
             Ok(Ok(true)) => tracing::info!("the edge is deregistered; its data directory may be deleted"),
             Ok(Err(error)) => return Err(error),
             Err(runtime::Elapsed) if !self.session.is_settled() => return Err(ControlError::Unsettled),

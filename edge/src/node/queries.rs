@@ -1,6 +1,7 @@
 //! Serves central's queries about the cache, guardrails, the content log, MCP servers, DNS and membership.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::RegionName;
 use mesh::{FrameReceiver, FrameSender, MeshError};
@@ -28,6 +29,7 @@ async fn answer(edge: &Arc<Edge>, reader: &RegionName, json: &str) -> Option<Str
         Ok(EdgeQuery::Cache) => to_string(&edge.cache.counts()),
         Ok(EdgeQuery::CentralContact) => to_string(&central_contact(edge)),
         Ok(EdgeQuery::Retire) => {
+            edge.node.is_removed.store(true, Ordering::Relaxed);
             edge.retired.notify_one();
             to_string(&())
         }

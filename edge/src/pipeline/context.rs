@@ -2,6 +2,7 @@
 
 pub(crate) mod masking_keys;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use base::{Name, RegionName};
@@ -33,7 +34,7 @@ pub(crate) struct NodeContext {
     pub(crate) rng: Rng,
     pub(crate) masking_keys: MaskingKeys,
     pub(crate) fingerprints: FingerprintSecret,
-    pub(crate) server_contexts: std::sync::Arc<crate::tokenize::ServerContexts>,
+    pub(crate) server_contexts: Arc<crate::tokenize::ServerContexts>,
     /// Memory budget for request bodies.
     pub(crate) body_memory: MemoryBudget,
     pub(crate) stall_monitor: StallMonitor,
@@ -41,6 +42,8 @@ pub(crate) struct NodeContext {
     pub(crate) own_relay: Option<InProcessRelay>,
     /// Set during the lame-duck period: the node still serves, but reports that it is not ready.
     pub(crate) lame_duck: AtomicBool,
+    /// Set once the edge is removed from the mesh.
+    pub(crate) is_removed: Arc<AtomicBool>,
     /// Signalled when graceful shutdown begins.
     pub(crate) draining: StopToken,
 }

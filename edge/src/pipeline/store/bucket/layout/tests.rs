@@ -280,6 +280,7 @@ fn node(host: &Host, name: &str) -> NodeContext {
         stall_monitor: Default::default(),
         own_relay: None,
         lame_duck: AtomicBool::new(false),
+        is_removed: Arc::default(),
         draining: StopHandle::new().1,
     }
 }
