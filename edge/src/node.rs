@@ -14,6 +14,7 @@ mod placement;
 mod queries;
 mod readiness;
 mod rename;
+mod running;
 mod sealed_file;
 mod siblings;
 mod start_gate;
@@ -31,16 +32,16 @@ use base::{Epoch, Role};
 use egress::{Egress, EgressOptions, InProcessRelay, MemoryBudget};
 use futures_util::future::BoxFuture;
 use mesh::{MeshEndpoint, NodeCredentials, NodeIdentity};
-use runtime::{Host, JoinError, StopHandle, StopToken, Task};
+use runtime::{Host, StopHandle, StopToken};
 use telemetry::metrics::EdgeMetrics;
 use tokio::sync::{oneshot, watch};
 use wire::credentials::CredentialSet;
 
 use crate::api::router;
 use crate::api::stored::{self, StoredObjects};
-use crate::budget::{Budgets, StorageError};
+use crate::budget::Budgets;
 use crate::config::Config;
-use crate::control::{self, ControlClient, ControlError};
+use crate::control::{self, ControlClient};
 pub use crate::ingress::{BindError, TlsError, check_tls_files};
 use crate::ingress::{Listeners, RequestHandler, StallMonitor};
 use crate::pipeline::context::NodeContext;
@@ -59,6 +60,7 @@ pub use error::NodeError;
 pub use handle::EdgeHandle;
 use peers::PeerServer;
 pub use rename::rename_region;
+pub use running::RunningEdge;
 use start_gate::StartGate;
 
 /// Time for links and pools to connect before the node reports ready without them.
@@ -510,123 +512,4 @@ async fn warm_up(
         host.sleep(WARM_UP_POLL_INTERVAL).await;
     }
     edge.warm.store(true, Ordering::Relaxed);
-}
-
-/// A running edge. Its components stop in reverse dependency order.
-#[derive(Debug)]
-pub struct RunningEdge {
-    host: Host,
-    edge: Arc<Edge>,
-    objects: Arc<StoredObjects>,
-    secrets: watch::Sender<Arc<CredentialSet>>,
-    endpoint: MeshEndpoint,
-    calls: WaitGroup,
-    drain_timeout: Duration,
-    listening: Option<Task<()>>,
-    control: Option<Task<Result<(), ControlError>>>,
-    leaving: StopHandle,
-    /// Stops the writers of what central sends, which it does until the session has ended.
-    saving: StopHandle,
-    budget_writer: Option<Task<Result<(), StorageError>>>,
-    closing: StopHandle,
-}
-
-impl RunningEdge {
-    /// The edge's node-wide state.
-    pub fn handle(&self) -> EdgeHandle {
-        EdgeHandle::new(&self.edge, self.secrets.clone())
-    }
-
-    /// Waits until the node is stopped or a component fails.
-    async fn wait_for_stop(&mut self, stop: &StopToken) -> Result<(), NodeError> {
-        tokio::select! {
-            biased;
-            () = stop.requested() => Ok(()),
-            () = self.edge.retired.notified() => Err(NodeError::Removed),
-            ended = ended(&mut self.control) => ended,
-            ended = ended(&mut self.budget_writer) => ended,
-        }
-    }
-
-    /// Waits until all calls of clients and of other nodes have ended, or until the drain timeout, and hands over the
-    /// stored objects.
-    pub async fn drain(&mut self) {
-        let handover = stored::handover::Handover::begin(&self.objects);
-        let listening = &mut self.listening;
-        let calls = &self.calls;
-        let remaining = &self.edge.settlement.pending;
-        let every_call = async {
-            if let Some(listening) = listening.take() {
-                let _ended: Result<(), JoinError> = listening.await;
-            }
-            calls.wait().await;
-            remaining.wait().await;
-        };
-        if self.host.timeout(self.drain_timeout, every_call).await.is_err() {
-            let remaining = self.edge.admission.limiter.lock().in_progress().0;
-            tracing::warn!(calls = remaining, "drain timeout exceeded; aborting the remaining calls");
-        }
-        self.edge.background.interrupt().await;
-        self.edge.idempotency.flush().await;
-        self.edge.responses.flush().await;
-        self.edge.reporter.failures.flush().await;
-        handover.finish().await;
-    }
-
-    /// Closes the mesh endpoint without a drain or a final report.
-    pub async fn abandon(self) {
-        self.endpoint.close("dies").await;
-    }
-
-    /// Stops the `background` tasks, sends central the final report and returns unused credit, then closes the journal,
-    /// the spool and the mesh endpoint.
-    async fn shut_down(mut self, background: &StopHandle) -> Result<(), NodeError> {
-        background.stop();
-        self.leaving.stop();
-        self.edge.admission.limit_queue.shared_limits().save_daily_usage().await;
-        let left = match ended(&mut self.control).await {
-            Err(error @ NodeError::Link(ControlError::Superseded)) => {
-                tracing::warn!(%error, "failed to send the final report to central");
-                Ok(())
-            }
-            other => other,
-        };
-        // The journal's lock keeps the next process out of the data directory until the last writes have ended.
-        tokio::join!(biased; background.finish(&self.host), self.saving.finish(&self.host));
-        self.closing.stop();
-        let closed = match ended(&mut self.budget_writer).await {
-            Err(NodeError::Storage(error)) => {
-                tracing::error!(
-                    error = &error as &dyn std::error::Error,
-                    "failed to close the journal and spool"
-                );
-                Ok(())
-            }
-            other => other,
-        };
-        self.endpoint.close("the node leaves").await;
-        left.and(closed)
-    }
-}
-
-/// Awaits a component's result; returns `Ok` at once if it was already awaited.
-async fn ended<E: Into<NodeError>>(part: &mut Option<Task<Result<(), E>>>) -> Result<(), NodeError> {
-    let Some(task) = part else { return Ok(()) };
-    let ended = task.await;
-    *part = None;
-    ended.map_err(|JoinError| NodeError::Panicked)?.map_err(Into::into)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_component_that_panics_is_a_failure_of_the_node() {
-        let mut task: Option<Task<Result<(), StorageError>>> =
-            Some(Host::real().spawn("component", async { panic!("a bug") }));
-        let result = ended(&mut task).await;
-        assert!(matches!(result, Err(NodeError::Panicked)), "{result:?}");
-        assert!(ended(&mut task).await.is_ok(), "the failure is reported once");
-    }
 }
