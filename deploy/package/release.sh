@@ -18,7 +18,7 @@ trap 'rm -rf "$work"' EXIT
 find_stale_files() {
     [ "$(grep -cxF -e "version: $version" -e "appVersion: \"$version\"" "$chart/Chart.yaml")" = 2 ] ||
         echo "$chart/Chart.yaml: set version and appVersion"
-    grep -A1 -xF 'name = "portolan"' "$repository/Cargo.lock" | grep -qxF "version = \"$version\"" ||
+    grep -A1 -xF 'name = "portolan"' "$repository/Cargo.lock" | grep -xF "version = \"$version\"" >/dev/null ||
         echo "Cargo.lock: run \`cargo update --workspace\`"
     for file in deploy/compose.yaml docs/start/install.md; do
         grep -q "localhost/portolan:${version}[} ]" "$repository/$file" || echo "$file: set the image's tag"

@@ -40,7 +40,7 @@ check_static() {
         cmp "$file" "$console/app/${file##*/}" || die "run: tests/console/run.sh vendor"
     done
     "$node_tools/node_modules/.bin/eslint" --max-warnings 0 --no-warn-ignored --config "$node_tools/eslint.config.mjs" $console tests/console
-    cp -r $console/{app,types.d.ts,tsconfig.json} "$work"
+    cp -R $console/{app,types.d.ts,tsconfig.json} "$work"
     # The bundles' sources have their types.
     cp $console/vendor/entry.js "$work/app/vendor.js"
     cp $console/vendor/yaml.js "$work/app/vendor-yaml.js"

@@ -48,7 +48,7 @@ check_download() {
     mount -t overlay overlay -o "lowerdir=$debian,upperdir=clean.changes/upper,workdir=clean.changes/work" clean
     mount -t proc proc clean/proc
     install -d -o 1000 -g 1000 clean/home/user
-    cp -r dist release/files
+    cp -R dist release/files
     mv release/files/SHA256SUMS release/checksums/linux
     local assemble=(env "PATH=$helm_prefix/bin:$PATH" "$release" assemble release "$DOWNLOADS")
     "${assemble[@]}" registry.test/portolan >/dev/null
@@ -69,7 +69,7 @@ check_download() {
     check "a running executable is upgraded" exits_with 0 restart as_user "$install"
     check "an upgrade replaces the manual" as_user "cd .local/share/doc/portolan/docs && [ -e README.md ] && [ ! -e old.md ]"
     check "a prefix can have spaces" as_user "$install --prefix 'a b' && 'a b/bin/portolan' --version"
-    cp -r release/files "clean/home/user/my files"
+    cp -R release/files "clean/home/user/my files"
     sed -i 's/$/\r/' "clean/home/user/my files/SHA256SUMS"
     check "a local directory, a quoted tilde and CRLF work" as_user "$install --url 'my files' --prefix='~/c' && c/bin/portolan --version"
 

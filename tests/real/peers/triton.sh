@@ -17,7 +17,7 @@ start_server() {
     ln -sf "$triton/python_backend_stubs/$version/triton_python_backend_stub" "$triton/backends/python/"
     # Triton writes bytecode next to the models, so it gets a copy.
     rm -rf "$MODELS/triton"
-    cp -r "$PEERS/conf/triton" "$MODELS/triton"
+    cp -R "$PEERS/conf/triton" "$MODELS/triton"
     launch triton "$port" TRITON_SITE_PACKAGES="$site" LD_LIBRARY_PATH="$libdir" "$triton/bin/tritonserver" \
         --model-repository "$MODELS/triton" --backend-directory "$triton/backends" --cache-directory "$triton/caches" \
         --disable-auto-complete-config --http-address 127.0.0.1 --http-port "$port" --grpc-address 127.0.0.1 --grpc-port "$grpc_port" \
