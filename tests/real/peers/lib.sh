@@ -19,7 +19,8 @@ mkdir -p "$RUN" "$LOG" "$MODELS" "$REAL_HOME/home"
 # it finds no API keys or proxy settings. Telemetry and downloads from the model hub are off.
 isolated() {
     nice -n "$REAL_NICE" env -i HOME="$REAL_HOME/home" PATH="$PATH" LANG=C.UTF-8 PYTHONPYCACHEPREFIX="$REAL_HOME/pycache" \
-        DO_NOT_TRACK=1 HF_HUB_OFFLINE=1 HF_HUB_DISABLE_TELEMETRY=1 LITELLM_TELEMETRY=False LITELLM_LOCAL_MODEL_COST_MAP=True "$@"
+        DO_NOT_TRACK=1 HF_HUB_OFFLINE=1 HF_HUB_DISABLE_TELEMETRY=1 LITELLM_TELEMETRY=False LITELLM_LOCAL_MODEL_COST_MAP=True \
+        LITELLM_LOCAL_ANTHROPIC_BETA_HEADERS=True "$@"
 }
 
 # offline [NAME=VALUE...] COMMAND...: as `isolated`, in a new network namespace that has only loopback, where the machine allows it.
