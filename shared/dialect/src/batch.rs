@@ -181,8 +181,8 @@ pub fn split(
 }
 
 fn split_embeddings(items: &[&BatchItem], body: &[u8], shares: &[Option<Usage>]) -> Option<Vec<RestBody>> {
-    let members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).ok()?;
-    let rows = RawObject::parse_array(members.get("data")?.get())?;
+    let members = RawObject::parse(body)?;
+    let rows = RawObject::parse_array(json::utf8(members.get("data")?)?)?;
     let count = rows.len();
     let mut by_index = BTreeMap::new();
     for (at, row) in rows.into_iter().enumerate() {
@@ -193,7 +193,7 @@ fn split_embeddings(items: &[&BatchItem], body: &[u8], shares: &[Option<Usage>])
     if count != inputs || by_index.len() != inputs {
         return None;
     }
-    let shared = |name: &&str| Some(format!("\"{name}\":{},", members.get(*name)?.get()));
+    let shared = |name: &&str| Some(format!("\"{name}\":{},", json::utf8(members.original(name)?)?));
     let shared: String = SHARED_MEMBERS.iter().filter_map(shared).collect();
     let mut rows = by_index.into_values();
     let part = |(item, share): (&&BatchItem, &Option<Usage>)| {

@@ -3,14 +3,14 @@
 //!
 //! Everything here works on bytes in the client's API. Only the usage field changes; it gets `"estimated": true`.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::LazyLock;
 
 use base::Usage;
 use bytes::Bytes;
+use json::tree::{self, Json};
+use json::{Cursor, RawObject};
 use memchr::memmem::Finder;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::{ClientApi, UpstreamApi};
@@ -27,33 +27,31 @@ const DONE: &[u8] = b"data: [DONE]";
 static INPUT_COUNTS: LazyLock<[Finder<'static>; 3]> =
     LazyLock::new(|| ["\"prompt_tokens\"", "\"input_tokens\"", "\"promptTokenCount\""].map(Finder::new));
 
-type RawFields<'a> = BTreeMap<String, &'a RawValue>;
-
 /// Passes each generated text of a non-streaming response to `take`. Returns false if the body has no output field.
 pub fn for_each_response_text(body: &[u8], mut take: impl FnMut(&str)) -> bool {
-    let Ok(members) = serde_json::from_slice::<RawFields<'_>>(body) else { return false };
+    let Some(members) = RawObject::parse(body) else { return false };
     let mut found = false;
     for root in OUTPUT_ROOTS {
-        let Some(value) = members.get(root).and_then(|raw| raw.get().parse().ok()) else { continue };
+        let Some(value) = members.original(root).and_then(|raw| tree::parse(raw).ok()) else { continue };
         texts(root, &value, &mut take);
         found = true;
     }
     found
 }
 
-fn texts(name: &str, value: &Value, take: &mut impl FnMut(&str)) {
+fn texts(name: &str, value: &Json<'_>, take: &mut impl FnMut(&str)) {
     match value {
-        Value::String(text) if TEXT_FIELDS.contains(&name) => take(text),
+        Json::String(text) if TEXT_FIELDS.contains(&name) => take(text),
         // Tool arguments in Anthropic's and Gemini's APIs.
-        Value::Object(_) if matches!(name, "input" | "args") => take(&value.to_string()),
-        Value::Object(members) if name != "logprobs" => {
+        Json::Object(_) if matches!(name, "input" | "args") => take(&value.to_text()),
+        Json::Object(members) if name != "logprobs" => {
             // Some servers send the same reasoning under both names.
-            let repeated = members.get("reasoning_content").is_some_and(Value::is_string);
-            let members = members.iter().filter(|(name, _value)| !repeated || *name != "reasoning");
+            let repeated = members.get("reasoning_content").and_then(Json::as_str).is_some();
+            let members = members.0.iter().filter(|(name, _value)| !repeated || name != "reasoning");
             members.for_each(|(name, value)| texts(name, value, take));
         }
-        Value::Array(items) => items.iter().for_each(|item| texts(name, item, take)),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Object(_) => {}
+        Json::Array(items) => items.iter().for_each(|item| texts(name, item, take)),
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) | Json::Object(_) | Json::Written(_) => {}
     }
 }
 
@@ -120,16 +118,15 @@ pub fn events_with_usage(api: ClientApi, earlier: &[u8], events: &[u8], usage: &
 
 /// The payload with `usage`, if it is the kind of event that carries usage.
 fn event_with_usage(api: ClientApi, payload: &[u8], usage: &Usage) -> Option<Bytes> {
-    let members: RawFields<'_> = serde_json::from_slice(payload).ok()?;
-    let member = |name: &str| members.get(name).map(|raw| raw.get());
+    let members = RawObject::parse(payload)?;
     match api {
-        ClientApi::Openai if member("usage")?.starts_with('{') => response_with_usage(api, payload, usage),
-        ClientApi::Anthropic if member("type")? == "\"message_delta\"" => {
+        ClientApi::Openai if members.get("usage")?.starts_with(b"{") => response_with_usage(api, payload, usage),
+        ClientApi::Anthropic if members.get("type")? == b"\"message_delta\"" => {
             response_with_usage(api, payload, usage)
         }
         ClientApi::Gemini => response_with_usage(api, payload, usage),
         ClientApi::Responses => {
-            let response = response_with_usage(api, member("response")?.as_bytes(), usage)?;
+            let response = response_with_usage(api, members.get("response")?, usage)?;
             with_field(payload, "response", &response).map(Bytes::from)
         }
         ClientApi::Openai | ClientApi::Anthropic => None,
@@ -139,7 +136,7 @@ fn event_with_usage(api: ClientApi, payload: &[u8], usage: &Usage) -> Option<Byt
 /// OpenAI's events with a usage chunk before `[DONE]`. Some SDKs reject a chunk whose id differs from the stream's.
 fn with_usage_chunk(earlier: &[u8], events: &[u8], usage: &Usage) -> Option<Vec<u8>> {
     let at = find_done(events)?;
-    let last = |events: &[u8]| serde_json::from_slice::<Value>(events.get(object_spans(events).pop()?)?).ok();
+    let last = |events: &[u8]| tree::parse_value(events.get(object_spans(events).pop()?)?).ok();
     let last = last(events).or_else(|| last(earlier)).unwrap_or_default();
     let copied = ["id", "object", "created", "model"].map(|name| Some((name, last.get(name)?.clone())));
     let own = [("choices", json!([])), ("usage", usage_object(ClientApi::Openai, usage))];
@@ -180,9 +177,8 @@ fn object_spans(events: &[u8]) -> Vec<Range<usize>> {
     while let Some(offset) = events.get(at..).and_then(|rest| memchr::memchr(b'{', rest)) {
         let start = at + offset;
         let rest = events.get(start..).unwrap_or_default();
-        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<&RawValue>();
-        let Some(Ok(object)) = values.next() else { break };
-        at = start + object.get().len();
+        let Some(object) = Cursor::new(rest).skip_value() else { break };
+        at = start + object.end;
         spans.push(start..at);
     }
     spans
@@ -190,8 +186,8 @@ fn object_spans(events: &[u8]) -> Vec<Range<usize>> {
 
 /// Returns the JSON object with the field `name` set to `value` and all other bytes unchanged.
 fn with_field(object: &[u8], name: &str, value: &[u8]) -> Option<Vec<u8>> {
-    let members: RawFields<'_> = serde_json::from_slice(object).ok()?;
-    if let Some(old) = members.get(name).map(|raw| raw.get()) {
+    let members = RawObject::parse(object)?;
+    if let Some(old) = members.original(name) {
         let start = old.as_ptr().addr().checked_sub(object.as_ptr().addr())?;
         return splice(object, start..start + old.len(), value);
     }

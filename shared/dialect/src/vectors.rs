@@ -1,10 +1,8 @@
 //! Checks the vectors of an embeddings response against its request, without parsing their numbers.
 
 use bytes::Bytes;
+use json::Cursor;
 use serde::Deserialize;
-use serde_json::value::RawValue;
-
-use crate::openai::scan::span;
 
 /// The vectors of a response have different widths, or not the one that was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,19 +26,11 @@ struct Request {
     output_dtype: Option<String>,
 }
 
-/// The vectors of a response in OpenAI's or Gemini's API.
-#[derive(Deserialize)]
-struct Response<'a> {
-    #[serde(borrow, alias = "embeddings")]
-    data: Vec<&'a RawValue>,
-}
-
 /// One vector of a response.
-#[derive(Deserialize)]
 struct Row<'a> {
+    text: &'a str,
     index: Option<u64>,
-    #[serde(borrow, alias = "values")]
-    embedding: Option<&'a RawValue>,
+    width: Option<u64>,
 }
 
 /// Returns the number of dimensions that an embeddings request asks for. Quantized vectors may pack several dimensions
@@ -59,34 +49,57 @@ pub fn requested_width(request: &[u8]) -> Option<u64> {
 /// # Errors
 /// [`VectorWidthError`] for the first vector of another width.
 pub fn check_vectors(response: &Bytes, requested: Option<u64>) -> Result<Bytes, VectorWidthError> {
-    let Ok(Response { data }) = serde_json::from_slice(response) else { return Ok(response.clone()) };
+    let Some(mut rows) = json::utf8(response).and_then(read_rows) else { return Ok(response.clone()) };
     let mut width = requested;
-    let mut rows = Vec::with_capacity(data.len());
-    for raw in &data {
-        let Ok(Row { index, embedding }) = serde_json::from_str(raw.get()) else {
-            return Ok(response.clone());
-        };
-        if let Some(found) = embedding.and_then(|vector| width_of(vector.get())) {
-            let expected = *width.get_or_insert(found);
-            if found != expected {
-                return Err(VectorWidthError { expected, found });
-            }
+    for found in rows.iter().filter_map(|row| row.width) {
+        let expected = *width.get_or_insert(found);
+        if found != expected {
+            return Err(VectorWidthError { expected, found });
         }
-        rows.push((index, raw.get()));
     }
-    if rows.is_sorted_by_key(|(index, _row)| *index) {
+    if rows.is_sorted_by_key(|row| row.index) {
         return Ok(response.clone());
     }
-    rows.sort_by_key(|(index, _row)| *index);
+    let places: Vec<_> = rows.iter().map(|row| json::span(response, row.text)).collect();
+    rows.sort_by_key(|row| row.index);
     let mut out = Vec::with_capacity(response.len());
     let mut copied = 0;
-    for (place, (_index, row)) in data.iter().map(|raw| span(response, raw)).zip(rows) {
+    for (place, row) in places.into_iter().zip(rows) {
         out.extend_from_slice(response.get(copied..place.start).unwrap_or_default());
-        out.extend_from_slice(row.as_bytes());
+        out.extend_from_slice(row.text.as_bytes());
         copied = place.end;
     }
     out.extend_from_slice(response.get(copied..).unwrap_or_default());
     Ok(out.into())
+}
+
+/// The rows of a response in OpenAI's or Gemini's API, in one pass. `None` if it has another shape.
+fn read_rows(response: &str) -> Option<Vec<Row<'_>>> {
+    let mut rows = Vec::new();
+    Cursor::new(response.as_bytes()).members(|cursor, key| match response.get(key)? {
+        r#""data""# | r#""embeddings""# if rows.is_empty() => {
+            cursor.elements(|cursor| read_row(response, cursor).map(|row| rows.push(row)))
+        }
+        _other => cursor.skip_value().map(drop),
+    })?;
+    Some(rows)
+}
+
+fn read_row<'a>(response: &'a str, cursor: &mut Cursor<'_>) -> Option<Row<'a>> {
+    cursor.peek()?;
+    let start = cursor.offset();
+    let mut index = None;
+    let mut width = None;
+    cursor.members(|cursor, key| {
+        let value = response.get(cursor.skip_value()?)?;
+        match response.get(key)? {
+            r#""index""# => index = serde_json::from_str(value).ok()?,
+            r#""embedding""# | r#""values""# => width = width_of(value),
+            _other => {}
+        }
+        Some(())
+    })?;
+    Some(Row { text: response.get(start..cursor.offset())?, index, width })
 }
 
 /// The width of a flat list of numbers, or of base64 of 32-bit floats.

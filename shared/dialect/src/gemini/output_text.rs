@@ -1,61 +1,20 @@
 //! Extracts the text that the model generated from stream events.
 
-use std::borrow::Cow;
-
 use json::framing::sse::data_lines;
-use serde::Deserialize;
-use serde_json::value::RawValue;
-
-/// A Gemini stream event, reduced to the fields that can hold generated text.
-#[derive(Deserialize)]
-struct Response<'a> {
-    #[serde(borrow, default)]
-    candidates: Vec<Candidate<'a>>,
-}
-
-/// An entry of `candidates`, reduced to its content.
-#[derive(Deserialize)]
-struct Candidate<'a> {
-    #[serde(borrow, default)]
-    content: Option<Content<'a>>,
-}
-
-/// A candidate's `content`, reduced to its parts.
-#[derive(Deserialize)]
-struct Content<'a> {
-    #[serde(borrow, default)]
-    parts: Vec<Part<'a>>,
-}
-
-/// An entry of `parts`, reduced to its text or function call.
-#[derive(Deserialize)]
-struct Part<'a> {
-    #[serde(borrow, default)]
-    text: Option<Cow<'a, str>>,
-    #[serde(borrow, default, rename = "functionCall", alias = "function_call")]
-    call: Option<Call<'a>>,
-}
-
-/// The name and arguments of a function call that the model generated.
-#[derive(Deserialize)]
-struct Call<'a> {
-    #[serde(borrow, default)]
-    name: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    args: Option<&'a RawValue>,
-}
+use json::tree::{self, Json};
 
 /// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls. Unparsable
 /// events are skipped.
 pub fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
-    for line in data_lines(events) {
-        let Ok(Response { candidates }) = serde_json::from_slice(line) else { continue };
-        for part in candidates.into_iter().filter_map(|one| one.content).flat_map(|content| content.parts) {
-            let (name, args) = part.call.map_or((None, None), |call| (call.name, call.args));
-            [part.text, name, args.map(|args| args.get().into())]
-                .into_iter()
-                .flatten()
-                .for_each(|text| take(&text));
+    for event in data_lines(events).filter_map(|line| tree::parse(line).ok()) {
+        let candidates = event.get("candidates").into_iter().flat_map(Json::items);
+        for part in candidates.filter_map(|one| one.pointer("/content/parts")).flat_map(Json::items) {
+            let call = part.get("functionCall").or_else(|| part.get("function_call"));
+            let name = call.and_then(|call| call.get("name"));
+            [part.get("text"), name].into_iter().flatten().filter_map(Json::as_str).for_each(&mut take);
+            if let Some(args) = call.and_then(|call| call.get("args")).filter(|args| !args.is_null()) {
+                take(&args.to_text());
+            }
         }
     }
 }

@@ -134,7 +134,7 @@ impl RealtimeSession {
         let RealtimeEvent { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
         let response = response.unwrap_or_default();
         let item = item_id.unwrap_or_default();
-        let usage = response.usage.or(usage).and_then(|raw| results::usage(raw, self.tokens_per_s));
+        let usage = response.usage.or(usage).and_then(|raw| results::usage(raw.get(), self.tokens_per_s));
         let mut metered = MeteredServerEvent {
             event: event.clone(),
             is_billed: false,

@@ -1,7 +1,6 @@
 //! Validates non-streaming 2xx responses and reads their usage. The bytes themselves pass through unchanged.
 
 use base::{Since, Usage};
-use serde_json::value::RawValue;
 
 use super::error::{UpstreamError, upstream_error};
 use super::fields::ResponseFields;
@@ -79,11 +78,6 @@ pub(super) fn aborted() -> BadResponseError {
 }
 
 /// Whether the value is `[]`, however spaced.
-pub(super) fn is_empty_list(raw: &RawValue) -> bool {
-    has_no_elements(raw.get())
-}
-
-/// The same for the text of a value.
 pub(super) fn has_no_elements(raw: &str) -> bool {
     let inside = raw.strip_circumfix('[', ']');
     inside.is_some_and(|inside| inside.trim_ascii().is_empty())

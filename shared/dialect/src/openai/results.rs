@@ -1,19 +1,17 @@
 //! Validates non-streaming 2xx responses of operations other than chat and embeddings, and reads their usage. The bytes
 //! themselves pass through unchanged, except for rankings in other shapes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Tokens, Usage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use wire::catalog::Operation;
 
 use super::fields::ResponseFields;
-use super::response::{self, BadResponseError, is_empty_list};
+use super::response::{self, BadResponseError, has_no_elements};
 use super::upstream_error;
 use crate::adapter::values::{count, object, text};
 use crate::usage::{MAX_PLAUSIBLE_TOKENS, UsageCounts};
@@ -30,14 +28,14 @@ pub fn check(
     body: &[u8],
     tokens_per_s: Option<u32>,
 ) -> Result<Option<Usage>, BadResponseError> {
-    let Ok(members) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(body) else {
+    let Some(members) = json::RawObject::parse(body) else {
         let is_transcript =
             operation.takes_audio() && !media_type.contains("html") && !body.starts_with(b"{");
         let is_audio = operation == Operation::Speech && may_be_audio(media_type) && !body.is_empty();
         return if is_transcript || is_audio { Ok(None) } else { Err(BadResponseError::Malformed) };
     };
-    let member = |name| members.get(name).copied().filter(|raw| raw.get() != "null");
-    if member("error").is_some() || member("object").is_some_and(|kind| kind.get() == "\"error\"") {
+    let member = |name| members.get(name).and_then(json::utf8);
+    if member("error").is_some() || member("object").is_some_and(|kind| kind == "\"error\"") {
         return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
     }
     if operation == Operation::Completions
@@ -58,7 +56,7 @@ pub fn check(
         | Operation::Passthrough => None,
     };
     result
-        .filter(|result| operation == Operation::Rerank || !is_empty_list(result))
+        .filter(|result| operation == Operation::Rerank || !has_no_elements(result))
         .ok_or(BadResponseError::Empty)?;
     Ok(member("usage").and_then(|raw| usage(raw, tokens_per_s)))
 }
@@ -140,16 +138,16 @@ pub fn response_to_stream(operation: Operation, body: &[u8], with_usage: bool) -
 }
 
 /// Parses a `usage` in any of its forms: that of chat, that of newer operations, a total only, or a duration.
-pub(super) fn usage(raw: &RawValue, tokens_per_s: Option<u32>) -> Option<Usage> {
-    let reported: Value = raw.get().parse().ok()?;
+pub(super) fn usage(raw: &str, tokens_per_s: Option<u32>) -> Option<Usage> {
+    let reported: Value = raw.parse().ok()?;
     // Mistral bills a transcription by its duration, and leaves the audio out of `prompt_tokens`.
     let prompt_seconds =
         reported.get("prompt_audio_seconds").filter(|seconds| tokens_per_s.is_some() && seconds.is_number());
     if prompt_seconds.is_none() && reported.get("prompt_tokens").is_some() {
-        return response::usage(raw.get());
+        return response::usage(raw);
     }
     let plausible = |count: u64| (count < MAX_PLAUSIBLE_TOKENS).then_some(Tokens(count));
-    let counts = UsageCounts::read(raw.get());
+    let counts = UsageCounts::read(raw);
     let reported_cost = base::Since(counts.cost());
     if let Some(seconds) = reported.get("seconds").or(prompt_seconds) {
         let ms = Duration::try_from_secs_f64(seconds.as_f64()?).ok()?.as_millis();

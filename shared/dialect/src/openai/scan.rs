@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use json::IndexedJson;
 use json::index::Value;
@@ -156,11 +155,6 @@ pub(crate) fn optional_string(field: Option<Value<'_>>) -> Option<Option<Cow<'_,
 /// The value, unless it is absent or null.
 pub(crate) fn non_null(value: Option<Value<'_>>) -> Option<Value<'_>> {
     value.filter(|value| !value.is_null())
-}
-
-/// Returns the byte range of `part`, which must be a slice of `whole`.
-pub(crate) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
-    json::span(whole, part.get())
 }
 
 /// The index of a decoded key in two lists of names, and whether the match is exact: servers written in Go ignore case and

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use json::framing::sse::{EventAction, SseData, SseSplitter, read_event};
-use serde_json::value::RawValue;
 
 use super::{UpstreamApi, UpstreamStreamReader};
 use crate::canon::{ChatEvent, ChatResponse, ResponseAssembler, response_to_events};
@@ -91,9 +90,11 @@ impl UpstreamApi {
             let split = SseSplitter::new(stream.len().saturating_add(2)).push(&terminated, each, drop);
             split.map_err(|_too_long| BadResponseError::Malformed)?;
         } else {
-            let items: Vec<&RawValue> =
-                serde_json::from_slice(stream).map_err(|_not_json| BadResponseError::Malformed)?;
-            fault = items.iter().try_for_each(|item| read(None, item.get().as_bytes()));
+            let mut items = Vec::new();
+            json::utf8(stream)
+                .and_then(|array| json::for_each_element(array, |item| items.push(item)))
+                .ok_or(BadResponseError::Malformed)?;
+            fault = items.iter().try_for_each(|item| read(None, item.as_bytes()));
         }
         fault.and_then(|()| reader.close(&mut events))?;
         let mut assembler = ResponseAssembler::default();

@@ -1,11 +1,9 @@
 //! The kinds of content in a request, including the parts that a conversion drops or cannot read.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use json::{IndexedJson, RawObject};
-use serde_json::value::RawValue;
 use wire::catalog::policy::provider_tools::ProviderTool;
 
 use super::provider_tools;
@@ -111,9 +109,9 @@ impl ContentKinds {
 /// Whether a body sets a field with an effect at its provider.
 #[must_use]
 pub fn may_have_effects(body: &[u8]) -> bool {
-    let Ok(fields) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(body) else { return true };
+    let Some(fields) = RawObject::parse(body) else { return true };
     let mut given = EFFECT_FIELDS.into_iter().filter_map(|name| fields.get(name));
-    given.any(|value| !matches!(value.get(), "null" | "false" | "[]"))
+    given.any(|value| !matches!(value, b"false" | b"[]"))
 }
 
 /// The request without the providers' tools of one kind.

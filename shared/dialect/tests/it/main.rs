@@ -6,6 +6,7 @@ mod conversations;
 mod docs;
 mod gemini;
 mod parsers;
+mod reserved_key;
 mod responses;
 
 /// Returns `text` with each JSON object in it compact and its members sorted. Fixtures do not fix the order of members.
