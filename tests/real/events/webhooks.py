@@ -129,7 +129,8 @@ def check_rolling_and_per_user_budgets(mesh: Cluster) -> None:
         wait_for("a response", lambda: chat(mesh, x_portolan_user="bob") == 200)
     wait_for("the rolling budget", lambda: len(received("budget.threshold")) == 2)
     members.replace_leader(mesh)
-    wait_for("the next user", lambda: len(received("budget.user_threshold")) == 2)
+    # Events about users are at least a minute apart, so the usual wait starts after that.
+    wait_for("the next user", lambda: len(received("budget.user_threshold")) == 2, timeout_s=60 + 60)
 
     rolling = [data for data in received("budget.threshold") if data["budget"] == "rolling"]
     assert [(data["percent"], data["spent"], data["burst"], data["limit"]) for data in rolling] == [(80, 8, 10, 50)]
