@@ -174,18 +174,23 @@ class Trial:
         self._verify()
         upstream, pids = self.gateway.site.upstream, self.gateway.pids()
         chunks = int((self.seconds + self.stream_count / STREAMS_OPENED_PER_S) / wire.CHUNK_GAP_S)
-        workload, cold = self.workload.streaming(max_tokens=chunks * 16), system.status(pids, "VmRSS")
+        workload = self.workload.streaming(max_tokens=chunks * 16)
+        cold = self._idle_memory_kib(pids)
         upstream.control(chunks=2)
         with self._load(0, workload) as load:
             load.streams(1, 2, contextlib.nullcontext())
-        if isinstance(self.gateway, Portolan):
-            time.sleep(DECAY_S)
-        resident = _settled_memory_kib(pids)
+        resident = self._idle_memory_kib(pids)
         upstream.control(chunks=chunks)
         with self._load(0, workload) as load:
             self._divide_by(load.streams(self.stream_count, chunks, self._metered(settle_s=0)))
         self.sample["stream_kib"] = (self.sample["rss_kib"] - resident) / self.stream_count
         self.sample["first_stream_mib"] = (resident - cold) / 1024
+
+    def _idle_memory_kib(self, pids: list[int]) -> int:
+        """Resident memory without the free pages of earlier work."""
+        if isinstance(self.gateway, Portolan):
+            time.sleep(DECAY_S)
+        return _settled_memory_kib(pids)
 
     def _with_tool(self, send: Callable[[Path, int], None]) -> None:
         """Measures a tool that sends a given number of requests. Two warm-ups find the number that fills the time."""
