@@ -69,7 +69,7 @@ pub(super) fn run(command: regions::PlacementCommand) -> CliResult {
                         status::list_models(&proposal.unplaced)
                     ),
                 )
-                .hint("add GPUs, or widen `serving.placement.regions`"))
+                .hint("if `portolan regions list` shows no region down, add GPUs, or widen `serving.placement.regions`"))
             })
         }
         regions::PlacementCommand::Auto { state, report } => with_admin(&report.reach, |admin| async move {
