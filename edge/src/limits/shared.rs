@@ -1,6 +1,6 @@
 //! Extends a limiter's checks and figures to the calls of the edges that share its limits.
 
-use base::Mono;
+use base::{Mono, Priority};
 use edge_core::limits::{Cost, LimitExceeded, Limiter, RateKind, RateStatus};
 use egress::{LimitTier, SharePermit, ShareRefusal, ShareRequest, SharedLimits};
 use wire::limits::LimitKind;
@@ -14,7 +14,7 @@ pub(crate) fn request(limiter: &Limiter, cost: Cost) -> Option<ShareRequest<'_>>
         calls: cost.is_new_call.into(),
         stream: cost.stream,
         tokens: cost.tokens,
-        can_queue: cost.stream,
+        queues_as: cost.stream.then_some(Priority::Interactive),
     })
 }
 

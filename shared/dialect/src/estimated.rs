@@ -51,7 +51,12 @@ fn texts(name: &str, value: &Json<'_>, take: &mut impl FnMut(&str)) {
             members.for_each(|(name, value)| texts(name, value, take));
         }
         Json::Array(items) => items.iter().for_each(|item| texts(name, item, take)),
-        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) | Json::Object(_) | Json::Written(_) => {}
+        Json::Null
+        | Json::Bool(_)
+        | Json::Number(_)
+        | Json::String(_)
+        | Json::Object(_)
+        | Json::Written(_) => {}
     }
 }
 
@@ -120,7 +125,9 @@ pub fn events_with_usage(api: ClientApi, earlier: &[u8], events: &[u8], usage: &
 fn event_with_usage(api: ClientApi, payload: &[u8], usage: &Usage) -> Option<Bytes> {
     let members = RawObject::parse(payload)?;
     match api {
-        ClientApi::Openai if members.get("usage")?.starts_with(b"{") => response_with_usage(api, payload, usage),
+        ClientApi::Openai if members.get("usage")?.starts_with(b"{") => {
+            response_with_usage(api, payload, usage)
+        }
         ClientApi::Anthropic if members.get("type")? == b"\"message_delta\"" => {
             response_with_usage(api, payload, usage)
         }

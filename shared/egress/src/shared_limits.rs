@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use base::Mono;
+use base::{Mono, Priority};
 use runtime::{Host, Lock};
 use telemetry::metrics::SharedLimitMetrics;
 use tokio::sync::{Notify, oneshot};
@@ -48,8 +48,8 @@ pub struct ShareRequest<'a> {
     pub calls: u64,
     pub stream: bool,
     pub tokens: u64,
-    /// Whether the call queues if it gets no slot.
-    pub can_queue: bool,
+    /// The priority with which the call queues if it gets no slot; `None` if it does not queue.
+    pub queues_as: Option<Priority>,
 }
 
 /// The shared limit that refused a call.
@@ -109,7 +109,11 @@ impl SharedLimits {
         let refusal = |claim: Claim| {
             state.sharing.check(&claim, now).err().map(|until| ShareRefusal { kind: claim.id.kind, until })
         };
-        claims.filter_map(refusal).max_by_key(|refusal| refusal.until).map_or(Ok(()), Err)
+        let Some(longest) = claims.filter_map(refusal).max_by_key(|refusal| refusal.until) else {
+            return Ok(());
+        };
+        node.run_effects(&mut state, now);
+        Err(longest)
     }
 
     /// Takes what this node's shares cover. Returns `None` if no limit of the request is shared.
@@ -139,7 +143,7 @@ impl SharedLimits {
         &'a self,
         request: &ShareRequest<'a>,
     ) -> Option<(&'a Arc<SharingNode>, impl Iterator<Item = Claim> + use<'a>)> {
-        let ShareRequest { tier, subject, mut limits, calls, stream, tokens, can_queue } = *request;
+        let ShareRequest { tier, subject, mut limits, calls, stream, tokens, queues_as } = *request;
         let node = self.0.get().filter(|_node| !limits.is_unlimited())?;
         let mut local = None::<Arc<str>>;
         let region = match self.scope(tier, &limits) {
@@ -165,7 +169,7 @@ impl SharedLimits {
             },
             limit,
             amount: if kind.counts_tokens() { tokens } else { calls },
-            can_queue,
+            queues_as,
         });
         Some((node, claims))
     }

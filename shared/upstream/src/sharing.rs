@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
-use base::{LookupMap, LookupSet, Mono, RateBucket};
+use base::{LookupMap, LookupSet, Mono, Priority, RateBucket};
 use wire::limits::{LimitId, LimitKind, LimitMessage, Member, RateUsage};
 
 use account::Account;
@@ -41,8 +41,8 @@ pub struct Claim {
     pub limit: u64,
     /// An amount of 0 takes nothing, but needs one free unit.
     pub amount: u64,
-    /// Whether the call queues if it gets no slot.
-    pub can_queue: bool,
+    /// The priority with which the call queues if it gets no slot; `None` if it does not queue.
+    pub queues_as: Option<Priority>,
 }
 
 /// The decision on a [`Claim`].
@@ -120,12 +120,16 @@ impl LimitSharing {
         }
     }
 
-    /// Checks a claim against recent refusals, without taking anything.
+    /// Checks a claim against recent refusals, without taking anything. Only a refusal has effects.
     ///
     /// # Errors
     /// As [`Decision::Refused`].
     pub fn check(&mut self, claim: &Claim, now: Mono) -> Result<(), Option<Mono>> {
-        let checked = self.shares.get(&claim.id).map_or(Ok(()), |share| share.check(claim, now));
+        let Some(share) = self.shares.get_mut(&claim.id) else { return Ok(()) };
+        let checked = share.check(claim, now);
+        if checked.is_err() && share.is_urgent {
+            self.effects.extend(share.report(&claim.id, now));
+        }
         if matches!(checked, Err(Some(_))) {
             // The answer to a report tells of refunds at other nodes.
             self.changed_shares.insert(claim.id.clone());

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, RegionName};
+use base::{Name, RegionName, Since};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Limits;
@@ -192,6 +192,8 @@ pub struct ShareReport {
     pub per_mille: u16,
     /// Whether this ends the lease.
     pub is_last: bool,
+    /// Whether only batch calls were refused since the last offer, so that other nodes' queues go first.
+    pub has_only_batch: Since<4, bool>,
 }
 
 /// A coordinator's answer to reports.

@@ -42,7 +42,8 @@ impl TypedEventMeter {
         match serde_json::from_slice::<TypedEvent<'_>>(&payload) {
             Ok(TypedEvent { r#type, error: None, usage }) if r#type != "error" => {
                 (self.started, self.done) = (true, FINAL_EVENT_TYPES.contains(&r#type.as_str()));
-                self.usage = usage.and_then(|raw| results::usage(raw.get(), self.tokens_per_s)).or(self.usage);
+                self.usage =
+                    usage.and_then(|raw| results::usage(raw.get(), self.tokens_per_s)).or(self.usage);
             }
             Ok(_error) => {
                 self.fault = Some(StreamReadError::Error(upstream_error(&payload).unwrap_or_default()));

@@ -118,6 +118,6 @@ fn share_request<'a>(
         calls: 1,
         stream: request.call.stream,
         tokens: request.call.tokens,
-        can_queue: true,
+        queues_as: Some(request.call.priority),
     }
 }

@@ -17,6 +17,8 @@ const SCARCITY: Duration = Duration::from_secs(1);
 /// A refusal within this time of another needs no poll: the limit is in full use.
 const SLOT_POLL_PAUSE: Duration = Duration::from_millis(50);
 const RATE_POLL_PAUSE: Duration = Duration::from_secs(1);
+/// The most offers that go past the first queue because it has only batch calls. It keeps those from starving.
+const MAX_BYPASSES: u8 = 3;
 const DEMAND_HALF_LIFE: Duration = Duration::from_secs(5);
 /// The interval at which a changing rate is sent to the successor, and to nodes with spare capacity.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,6 +57,7 @@ struct Lease {
     offered: u64,
     knows_scarcity: bool,
     is_queueing: bool,
+    has_only_batch: bool,
     unsent: Option<ShareGrant>,
 }
 
@@ -65,6 +68,8 @@ struct Waiter {
     amount: Option<u64>,
     /// Whether the other nodes were polled after it arrived.
     is_polled: bool,
+    /// The offers that went to later queues.
+    bypasses: u8,
 }
 
 impl Account {
@@ -107,7 +112,7 @@ impl Account {
         if self.is_rate || lease.sent.messages == 0 || report.is_active {
             lease.grant();
         }
-        let waiter = |amount| Waiter { node: node.clone(), amount, is_polled: false };
+        let waiter = |amount| Waiter { node: node.clone(), amount, is_polled: false, bypasses: 0 };
         if report.is_queueing && lease.seen >= lease.offered && !mem::replace(&mut lease.is_queueing, true) {
             self.waiters.push_back(waiter(None));
         }
@@ -234,7 +239,8 @@ impl Account {
                 return;
             }
             let offer = free.div_ceil(self.waiters.len() as u64);
-            let waiter = self.waiters.remove(position);
+            let next = if amount.is_none() { self.choose_queue(position) } else { position };
+            let waiter = self.waiters.remove(next);
             let Some(lease) = waiter.and_then(|waiter| self.leases.get_mut(&waiter.node)) else { continue };
             let Some(amount) = amount else {
                 lease.offer(offer);
@@ -249,6 +255,21 @@ impl Account {
                 lease.running = lease.running.saturating_add(amount);
                 lease.sent.slots = lease.sent.slots.wrapping_add(amount);
             }
+        }
+    }
+
+    /// The position of the queue that gets the next offer. That is the `first`, unless it yields to interactive calls.
+    fn choose_queue(&mut self, first: usize) -> usize {
+        let interactive = self.waiters.iter().position(|waiter| {
+            waiter.amount.is_none()
+                && self.leases.get(&waiter.node).is_some_and(|lease| !lease.has_only_batch)
+        });
+        match (interactive, self.waiters.get_mut(first)) {
+            (Some(later), Some(waiter)) if later > first && waiter.bypasses < MAX_BYPASSES => {
+                waiter.bypasses += 1;
+                later
+            }
+            _first_goes => first,
         }
     }
 
@@ -326,6 +347,7 @@ impl Lease {
     fn merge(&mut self, report: &ShareReport) {
         (self.number, self.seen) = (report.lease, report.received.messages);
         (self.wanted, self.per_mille) = (report.wanted, report.per_mille);
+        self.has_only_batch = report.has_only_batch.0;
         self.spare = report.spare.saturating_add(self.sent.spare.wrapping_sub(report.received.spare));
         self.running = report.running.saturating_add(self.sent.slots.wrapping_sub(report.received.slots));
         let demand = report.asks.iter().copied().fold(self.demand, u64::saturating_add);

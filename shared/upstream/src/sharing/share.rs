@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use base::{Mono, RateBucket};
+use base::{Mono, Priority, RateBucket, Since};
 use wire::limits::{GrantTotals, LimitId, LimitMessage, Member, ShareGrant, ShareReport};
 
 use super::reserve::Reserve;
@@ -43,6 +43,8 @@ pub(super) struct Share {
     is_reported: bool,
     is_scarce: bool,
     has_offer: bool,
+    /// The highest priority that was kept in the queue since the last offer.
+    queued: Option<Priority>,
     refuses_until: Mono,
     paused_until: Mono,
     /// More spare capacity is requested when it falls below this.
@@ -59,7 +61,7 @@ struct Ask {
     /// `None` once the call has been admitted from the reserve.
     ticket: Option<u64>,
     amount: u64,
-    can_queue: bool,
+    queues_as: Option<Priority>,
 }
 
 impl Share {
@@ -79,6 +81,7 @@ impl Share {
             is_reported: false,
             is_scarce: false,
             has_offer: false,
+            queued: None,
             refuses_until: Mono::ZERO,
             paused_until: Mono::ZERO,
             low_water: 0,
@@ -97,11 +100,12 @@ impl Share {
         self.state.asks = self.asks.iter().map(|ask| ask.amount).collect();
     }
 
-    pub(super) fn check(&self, claim: &Claim, now: Mono) -> Result<(), Option<Mono>> {
+    pub(super) fn check(&mut self, claim: &Claim, now: Mono) -> Result<(), Option<Mono>> {
         if claim.limit != self.state.limit || self.state.spare >= claim.amount.max(1) {
             return Ok(());
         }
-        if self.state.is_queueing && claim.can_queue {
+        if let Some(priority) = claim.queues_as.filter(|_priority| self.state.is_queueing) {
+            self.record_queued(priority);
             return Err(None);
         }
         if self.asks.len() >= MAX_ASKS {
@@ -125,7 +129,7 @@ impl Share {
         if self.asks.len() >= MAX_ASKS {
             return Some(Decision::Refused(self.period.map(|_period| now + REFUSAL_TTL)));
         }
-        self.asks.push_back(Ask { ticket: Some(ticket), amount: claim.amount, can_queue: claim.can_queue });
+        self.asks.push_back(Ask { ticket: Some(ticket), amount: claim.amount, queues_as: claim.queues_as });
         self.reserve.record_ask(now);
         self.state.asks.push(claim.amount);
         self.is_urgent = true;
@@ -189,6 +193,7 @@ impl Share {
         self.is_scarce = grant.is_scarce;
         if grant.is_offer {
             self.has_offer = true;
+            self.queued = None;
             effects.push_back(Effect::Offer(id.clone()));
         } else if grant.spare > 0 {
             self.low_water = state.spare / 2;
@@ -238,6 +243,7 @@ impl Share {
                 .filter(|_period| is_first)
                 .map(|period| usage_as_part_of(self.state.limit, &before, period, now)),
             is_queueing: self.state.is_queueing && !self.has_offer,
+            has_only_batch: Since(self.queued == Some(Priority::Batch)),
             is_active: mem::take(&mut self.state.is_active),
             used: mem::take(&mut self.state.used),
             asks: mem::take(&mut self.state.asks),
@@ -285,9 +291,20 @@ impl Share {
                 Decision::Refused(Some(ready.max(self.paused_until)))
             }
             (false, None) => {
-                self.is_urgent |= ask.can_queue && !mem::replace(&mut self.state.is_queueing, true);
+                if let Some(priority) = ask.queues_as {
+                    self.is_urgent |= !mem::replace(&mut self.state.is_queueing, true);
+                    self.record_queued(priority);
+                }
                 Decision::Refused(None)
             }
+        }
+    }
+
+    /// The coordinator must learn at once that an interactive call has joined batch calls.
+    fn record_queued(&mut self, priority: Priority) {
+        self.is_urgent |= self.queued == Some(Priority::Batch) && priority == Priority::Interactive;
+        if self.queued != Some(Priority::Interactive) {
+            self.queued = Some(priority);
         }
     }
 

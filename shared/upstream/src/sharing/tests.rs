@@ -28,7 +28,7 @@ fn a_rate_is_met_under_even_load_and_with_all_load_at_one_node() {
     for (nodes, loaded) in [(3, 3), (3, 1), (10, 10), (10, 1)] {
         let mut fleet = Fleet::new(nodes, LimitKind::RequestsPerS, 50);
         for call in 0..1_000 {
-            fleet.call(call % loaded, false);
+            fleet.call(call % loaded, None);
             fleet.pass(MS * 5);
         }
         assert!((295..=300).contains(&fleet.running.len()), "{nodes}, {loaded}: {}", fleet.running.len());
@@ -85,7 +85,7 @@ fn the_first_node_to_miss_a_coordinator_waits_for_the_others() {
         fleet.claim.amount = 100;
         let lost = fleet.coordinator();
         let first = (lost + offset) % 4;
-        fleet.call(first, false);
+        fleet.call(first, None);
         fleet.links.clear();
         fleet.nodes[first].disconnect(&member(lost), fleet.now);
         fleet.drain(first);
@@ -103,13 +103,13 @@ fn without_an_answer_a_node_uses_part_of_a_limit_that_is_far_from_full_and_each_
         let mut fleet = Fleet::new(3, kind, 60);
         let node = (fleet.coordinator() + 1) % 3;
         assert!(fleet.admits(node));
-        (0..5).for_each(|_call| fleet.call(node, false));
+        (0..5).for_each(|_call| fleet.call(node, None));
         fleet.tick(TICK);
         assert!(!fleet.waiting.is_empty());
         fleet.tick(TICK);
-        fleet.call(node, false);
+        fleet.call(node, None);
         assert_eq!((fleet.running.len(), fleet.waiting.len()), (7, 0), "{kind:?}");
-        (0..20).for_each(|_call| fleet.call(node, false));
+        (0..20).for_each(|_call| fleet.call(node, None));
         fleet.tick(TICK);
         assert!((10..=11).contains(&fleet.running.len()), "{kind:?}: {}", fleet.running.len());
         fleet.pass(TICK);
@@ -125,7 +125,7 @@ fn without_an_answer_a_call_waits_if_the_limit_may_be_nearly_full() {
         assert!((0..used).all(|_call| fleet.admits(node)));
         fleet.pass(TICK);
         fleet.pass(Duration::from_secs(idle_s));
-        fleet.call(node, false);
+        fleet.call(node, None);
         fleet.tick(TICK * 4);
         assert_eq!(fleet.waiting.len(), 1, "{used} used, {idle_s} s ago");
     }
@@ -139,7 +139,7 @@ fn a_node_whose_view_keeps_changing_does_not_stop_the_others() {
     assert!(fleet.admits(coordinator));
     for change in 0..20 {
         fleet.nodes[coordinator].receive(&unstable, LimitMessage::View(vec![unstable.clone()]), fleet.now);
-        fleet.call(coordinator, false);
+        fleet.call(coordinator, None);
         assert!(change < 2 || fleet.waiting.is_empty(), "change {change}");
         fleet.pass(TICK);
     }
@@ -177,6 +177,28 @@ fn a_changed_limit_applies_at_once_and_idle_limits_are_forgotten() {
     assert!(fleet.nodes.iter().all(|node| node.shares.is_empty() && node.accounts.is_empty()));
 }
 
+#[test]
+fn an_interactive_call_gets_the_next_slot_before_other_nodes_batch_calls() {
+    for interactive in 0..4 {
+        let mut fleet = Fleet::with_batch_queues(4);
+        fleet.call(interactive, Some(Priority::Interactive));
+        fleet.deliver_all();
+        assert_eq!(fleet.free_slot(), interactive);
+        let mut later: Vec<_> = (0..4).map(|_slot| fleet.free_slot()).collect();
+        later.sort_unstable();
+        assert_eq!(later, [0, 1, 2, 3], "the batch calls take turns again");
+    }
+}
+
+#[test]
+fn batch_calls_whose_turn_has_come_yield_only_three_slots() {
+    let mut fleet = Fleet::with_batch_queues(2);
+    (0..20).for_each(|_call| fleet.call(1, Some(Priority::Interactive)));
+    fleet.deliver_all();
+    let served: Vec<_> = (0..9).map(|_slot| fleet.free_slot()).collect();
+    assert_eq!(served, [1, 1, 1, 0, 1, 1, 1, 1, 0]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
@@ -187,7 +209,7 @@ proptest! {
         let mut fleet = Fleet::new(nodes, LimitKind::Concurrency, limit as u64);
         for (step, pick) in steps {
             match step {
-                0..8 => fleet.call(pick % fleet.nodes.len(), step < 4),
+                0..8 => fleet.call(pick % fleet.nodes.len(), Priority::ALL.get(usize::from(step / 2)).copied()),
                 8..13 if !fleet.running.is_empty() => fleet.end(pick % fleet.running.len()),
                 13 if fleet.nodes.len() < 7 => fleet.join(),
                 14 => fleet.tick(MS * 60),
@@ -215,7 +237,7 @@ proptest! {
                 fleet.end(0);
             }
             if fleet.waiting.is_empty() {
-                fleet.call(pick / 7 % 4, false);
+                fleet.call(pick / 7 % 4, None);
             }
             fleet.deliver(pick);
             prop_assert_eq!(fleet.refused, 0);
@@ -226,7 +248,7 @@ proptest! {
     fn a_burst_gets_exactly_the_limit(limit in 1usize..150, picks in prop::collection::vec(0usize..1_000, 0..200)) {
         let mut fleet = Fleet::new(4, LimitKind::RequestsPerS, limit as u64);
         for pick in &picks {
-            fleet.call(pick / 7 % 4, false);
+            fleet.call(pick / 7 % 4, None);
             (0..pick % 3).for_each(|_message| fleet.deliver(*pick));
         }
         fleet.deliver_all();
@@ -243,9 +265,9 @@ struct Fleet {
     claim: Claim,
     now: Mono,
     running: Vec<(usize, Mono)>,
-    /// Whether a call can queue, by node and ticket.
-    waiting: BTreeMap<(usize, u64), bool>,
-    queued: Vec<usize>,
+    /// How each call would queue, by node and ticket.
+    waiting: BTreeMap<(usize, u64), Option<Priority>>,
+    queued: Vec<(usize, Priority)>,
     refused: usize,
     asked: usize,
     messages: usize,
@@ -259,7 +281,7 @@ impl Fleet {
             nodes: Vec::new(),
             listed: BTreeSet::new(),
             links: BTreeMap::new(),
-            claim: Claim { id, limit, amount: 1, can_queue: false },
+            claim: Claim { id, limit, amount: 1, queues_as: None },
             now: Mono::ZERO,
             running: Vec::new(),
             waiting: BTreeMap::new(),
@@ -271,6 +293,24 @@ impl Fleet {
         (0..nodes).for_each(|_node| fleet.join());
         fleet.pass(Duration::from_secs(5));
         fleet
+    }
+
+    /// A limit of one call, for which batch calls wait at every node.
+    fn with_batch_queues(nodes: usize) -> Self {
+        let mut fleet = Self::new(nodes, LimitKind::Concurrency, 1);
+        assert!(fleet.admits(0));
+        for node in (0..nodes).cycle().take(5 * nodes) {
+            fleet.call(node, Some(Priority::Batch));
+            fleet.deliver_all();
+        }
+        fleet
+    }
+
+    /// Ends the only running call, and returns the node that gets its slot.
+    fn free_slot(&mut self) -> usize {
+        self.end(0);
+        self.deliver_all();
+        self.running[0].0
     }
 
     fn join(&mut self) {
@@ -303,28 +343,28 @@ impl Fleet {
 
     fn admits(&mut self, node: usize) -> bool {
         let before = self.running.len();
-        self.call(node, false);
+        self.call(node, None);
         self.deliver_all();
         assert!(self.waiting.is_empty(), "a call got no answer");
         self.running.len() > before
     }
 
-    fn call(&mut self, node: usize, can_queue: bool) {
-        self.start(node, can_queue);
+    fn call(&mut self, node: usize, queues_as: Option<Priority>) {
+        self.start(node, queues_as);
         self.drain(node);
     }
 
-    fn start(&mut self, node: usize, can_queue: bool) {
-        let claim = Claim { can_queue, ..self.claim.clone() };
+    fn start(&mut self, node: usize, queues_as: Option<Priority>) {
+        let claim = Claim { queues_as, ..self.claim.clone() };
         let sharing = &mut self.nodes[node];
         if sharing.check(&claim, self.now).is_err() {
             self.refused += 1;
-            self.queued.extend(can_queue.then_some(node));
+            self.queued.extend(queues_as.map(|priority| (node, priority)));
         } else if let Some(refilled_at) = sharing.try_take(&claim, self.now) {
             self.running.push((node, refilled_at));
         } else {
             self.asked += 1;
-            self.waiting.insert((node, sharing.ask(&claim, self.now)), can_queue);
+            self.waiting.insert((node, sharing.ask(&claim, self.now)), queues_as);
         }
     }
 
@@ -343,13 +383,14 @@ impl Fleet {
                 Effect::Decide(ticket, decision) => {
                     match (self.waiting.remove(&(node, ticket)).unwrap(), decision) {
                         (_, Decision::Admitted(refilled_at)) => self.running.push((node, refilled_at)),
-                        (true, Decision::Refused(_)) => self.start(node, true),
-                        (false, Decision::Refused(_)) => self.refused += 1,
+                        (Some(priority), Decision::Refused(_)) => self.start(node, Some(priority)),
+                        (None, Decision::Refused(_)) => self.refused += 1,
                     }
                 }
                 Effect::Offer(id) => {
-                    let calls = self.queued.extract_if(.., |at| *at == node).count();
-                    (0..calls).for_each(|_call| self.start(node, true));
+                    let mut calls: Vec<_> = self.queued.extract_if(.., |(at, _)| *at == node).collect();
+                    calls.sort();
+                    calls.into_iter().for_each(|(_node, priority)| self.start(node, Some(priority)));
                     self.nodes[node].end_offer(&id, self.now);
                 }
             }
