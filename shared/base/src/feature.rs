@@ -152,6 +152,8 @@ features! {
     PartialRollback = 4,
     /// The leader records problems, and queues their events.
     ProblemEvents = 4,
+    /// A queue with only batch calls yields shared slots to other nodes' interactive calls.
+    QueuePriorities = 4,
     /// A region can be renamed.
     RegionRename = 4,
     /// The state records the restrictions that operators set on tenants' objects.

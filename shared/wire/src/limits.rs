@@ -192,7 +192,7 @@ pub struct ShareReport {
     pub per_mille: u16,
     /// Whether this ends the lease.
     pub is_last: bool,
-    /// Whether only batch calls were refused since the last offer, so that other nodes' queues go first.
+    /// Whether the queue was last seen with only batch calls, so that other nodes' queues go first.
     pub has_only_batch: Since<4, bool>,
 }
 

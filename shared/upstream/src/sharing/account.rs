@@ -17,7 +17,7 @@ const SCARCITY: Duration = Duration::from_secs(1);
 /// A refusal within this time of another needs no poll: the limit is in full use.
 const SLOT_POLL_PAUSE: Duration = Duration::from_millis(50);
 const RATE_POLL_PAUSE: Duration = Duration::from_secs(1);
-/// The most offers that go past the first queue because it has only batch calls. It keeps those from starving.
+/// The most offers that go past the first queue because it has only batch calls, so that batch calls do not starve.
 const MAX_BYPASSES: u8 = 3;
 const DEMAND_HALF_LIFE: Duration = Duration::from_secs(5);
 /// The interval at which a changing rate is sent to the successor, and to nodes with spare capacity.

@@ -43,8 +43,8 @@ pub(super) struct Share {
     is_reported: bool,
     is_scarce: bool,
     has_offer: bool,
-    /// The highest priority that was kept in the queue since the last offer.
-    queued: Option<Priority>,
+    /// Whether an interactive call was kept in the queue since the last offer.
+    has_interactive: bool,
     refuses_until: Mono,
     paused_until: Mono,
     /// More spare capacity is requested when it falls below this.
@@ -81,7 +81,7 @@ impl Share {
             is_reported: false,
             is_scarce: false,
             has_offer: false,
-            queued: None,
+            has_interactive: false,
             refuses_until: Mono::ZERO,
             paused_until: Mono::ZERO,
             low_water: 0,
@@ -193,7 +193,7 @@ impl Share {
         self.is_scarce = grant.is_scarce;
         if grant.is_offer {
             self.has_offer = true;
-            self.queued = None;
+            self.has_interactive = false;
             effects.push_back(Effect::Offer(id.clone()));
         } else if grant.spare > 0 {
             self.low_water = state.spare / 2;
@@ -243,7 +243,6 @@ impl Share {
                 .filter(|_period| is_first)
                 .map(|period| usage_as_part_of(self.state.limit, &before, period, now)),
             is_queueing: self.state.is_queueing && !self.has_offer,
-            has_only_batch: Since(self.queued == Some(Priority::Batch)),
             is_active: mem::take(&mut self.state.is_active),
             used: mem::take(&mut self.state.used),
             asks: mem::take(&mut self.state.asks),
@@ -302,10 +301,9 @@ impl Share {
 
     /// The coordinator must learn at once that an interactive call has joined batch calls.
     fn record_queued(&mut self, priority: Priority) {
-        self.is_urgent |= self.queued == Some(Priority::Batch) && priority == Priority::Interactive;
-        if self.queued != Some(Priority::Interactive) {
-            self.queued = Some(priority);
-        }
+        self.has_interactive |= priority == Priority::Interactive;
+        self.is_urgent |= self.has_interactive && self.state.has_only_batch.0;
+        self.state.has_only_batch = Since(!self.has_interactive);
     }
 
     /// Returns what the coordinator has granted to a call that the reserve admitted, and that is therefore counted twice.

@@ -199,6 +199,17 @@ fn batch_calls_whose_turn_has_come_yield_only_three_slots() {
     assert_eq!(served, [1, 1, 1, 0, 1, 1, 1, 1, 0]);
 }
 
+#[test]
+fn a_queue_that_is_not_checked_after_an_offer_still_has_only_batch_calls() {
+    let mut fleet = Fleet::with_batch_queues(3);
+    // A node that holds every slot refuses its other calls by its own count.
+    fleet.queued.retain(|(node, _priority)| *node != 0);
+    for next in [0, 1] {
+        fleet.queued.push((0, Priority::Batch));
+        assert_eq!(fleet.free_slot(), next);
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
