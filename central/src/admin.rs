@@ -85,7 +85,7 @@ pub(crate) use auth::bearer::BearerState;
 pub(crate) use console::{ConsoleState, serve as serve_console};
 pub(crate) use fan_out::MAX_FAN_OUTS;
 use http::error::AdminError;
-use http::json::parse_json;
+use http::json::{Json, parse_json};
 pub(crate) use http::listener::serve;
 pub use http::openapi::openapi;
 pub(crate) use http::rate_limit::RateLimiter;
@@ -144,7 +144,7 @@ pub(crate) struct AdminState {
 
 type SharedState = axum::extract::State<Arc<AdminState>>;
 type ActorExtension = axum::Extension<Actor>;
-type ApiResult<T> = Result<axum::Json<T>, AdminError>;
+type ApiResult<T> = Result<Json<T>, AdminError>;
 
 /// Every route of the API.
 fn route_table() -> Routes {

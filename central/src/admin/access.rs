@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Feature, Only, Role, TenantName};
 use central_core::Command;
 use central_core::access::{
@@ -18,7 +18,7 @@ use wire::catalog::{AdminRole, Catalog, ObjectId, Owner};
 use super::catalog::known;
 use super::http::error::AdminError;
 use super::http::routes::Routes;
-use super::{Actor, ActorExtension, AdminState, SharedState};
+use super::{Actor, ActorExtension, AdminState, Json, SharedState};
 use crate::api;
 
 pub(super) fn routes(routes: &mut Routes) {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use base::{Amount, BudgetId, Name, TenantName, UserHash, WallMs, WindowId};
 use central_core::access::{self, Permission, Reach};
 use central_core::catalog::IndexedCatalog;
@@ -18,7 +18,7 @@ use super::http::extract::QueryParams;
 use super::http::paging::{PAGE_LIMITS, QueryReader};
 use super::http::routes::Routes;
 use super::http::signature::SchemaSource;
-use super::{ActorExtension, AdminState, SharedState};
+use super::{ActorExtension, AdminState, Json, SharedState};
 use crate::{api, ledger_scan, status};
 
 /// The values of [`BudgetScope::level`].

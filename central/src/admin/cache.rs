@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{NanoUsd, Only};
 use central_core::access::Permission::{Operate, ReadMesh};
 use central_core::cache_purge::{CachePurge, PurgeScope};
@@ -18,7 +18,7 @@ use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::members::audit;
 use super::propose::ChangeStep;
-use super::{ActorExtension, ApiResult, SharedState};
+use super::{ActorExtension, ApiResult, Json, SharedState};
 use crate::api;
 
 pub(super) fn routes(routes: &mut Routes) {

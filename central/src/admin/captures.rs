@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{ModelName, Name, Role};
 use central_core::ReplicatedState;
 use central_core::access::Permission::Administer;
@@ -23,7 +23,7 @@ use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
 use super::http::routes::Routes;
 use super::http::signature::SchemaSource;
-use super::{ActorExtension, AdminState, ApiResult, SharedState, refusals, requests};
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState, refusals, requests};
 use crate::api;
 
 /// The time for a node to answer, which may include several megabytes.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use base::KeyHash;
 use bytes::Bytes;
 use central_core::access::{Denial, Permission};
@@ -20,7 +20,7 @@ use super::http::error::AdminError;
 use super::http::extract::{BufferedBody, JsonBody, PathParams};
 use super::http::routes::Routes;
 use super::propose::ChangeStep;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState, parse_json};
 use crate::api;
 
 /// Requests above this size, in bytes, are parsed one at a time.

@@ -5,8 +5,8 @@
 
 use std::cmp::Reverse;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Name, TenantName, WallMs};
 use central_core::access::Permission::{Administer, ReadContent};
 use central_core::audit::AuditCategory;
@@ -21,7 +21,7 @@ use super::http::extract::{PathParams, QueryParams};
 use super::http::paging::QueryReader;
 use super::http::routes::Routes;
 use super::requests::take_time;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 
 const DEFAULT_ENTRIES: u32 = 20;

@@ -2,8 +2,8 @@
 //!
 //! A decision is proposed under its id until a reply arrives. The ledger applies each id once, so retries are safe.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Amount, Incarnation, Name, Only, UserHash};
 use central_core::access::Permission;
 use central_core::ledger::{self, Decision, DecisionKind, IncarnationId, Ledger};
@@ -13,7 +13,7 @@ use wire::catalog::{BudgetScope, PERSONAL_APP};
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
 use super::http::routes::Routes;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::consensus::ProposeError;
 

@@ -1,7 +1,7 @@
 //! Admin handlers for the currency in which spend is shown. No price, budget or receipt depends on it.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{NanoUsd, Only, WallMs};
 use central_core::Command;
 use central_core::access::Permission;
@@ -12,7 +12,7 @@ use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::members::audit;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 
 const PATH: &str = "/v1/currency";

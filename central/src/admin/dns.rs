@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
 use central_core::ReplicatedState;
 use central_core::access::Permission::ReadMesh;
@@ -15,7 +14,7 @@ use wire::edge_query::EdgeQuery;
 use wire::exchange::EDGE_QUERY;
 
 use super::http::routes::Routes;
-use super::{ApiResult, SharedState};
+use super::{ApiResult, Json, SharedState};
 use crate::acme;
 use crate::api::{DnsEdgeRow, DnsRecordRow, DnsResponse};
 

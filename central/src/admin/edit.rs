@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use central_core::access::Permission;
 use central_core::catalog::limits::check_change;
 use central_core::plan::ResolvedChange;
@@ -20,7 +20,7 @@ use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::propose::ChangeStep;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api::{ApplyRequest, ChangeResponse, EditRequest};
 
 /// Maximum number of names or fields in one request.

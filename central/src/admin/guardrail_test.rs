@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use axum::Json;
 use axum::extract::State;
 use base::KeyHash;
 use central_core::access::Permission;
@@ -17,7 +16,7 @@ use super::catalog::sha256;
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
-use super::{ApiResult, SharedState};
+use super::{ApiResult, Json, SharedState};
 use crate::api::{GuardrailMatch, GuardrailTestRequest, GuardrailTestResponse};
 
 pub(super) const TEST_PATH: &str = "/v1/guardrails/test";

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::extract::State;
 use base::Name;
 use central_core::ReplicatedState;
@@ -12,7 +11,7 @@ use wire::catalog::Catalog;
 use wire::edge_query::{EdgeQuery, GuardrailCounts};
 
 use super::http::routes::Routes;
-use super::{ApiResult, SharedState};
+use super::{ApiResult, Json, SharedState};
 use crate::api;
 
 pub(super) fn routes(routes: &mut Routes) {

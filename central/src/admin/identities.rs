@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
-use axum::{Extension, Json, Router};
+use axum::{Extension, Router};
 use base::{Feature, KeyHash, Name, Only, RegionName, Role, WallMs};
 use central_core::access::Permission;
 use central_core::audit::{AuditActor, AuditEvent};
@@ -22,7 +22,7 @@ use super::http::error::AdminError;
 use super::http::extract::{JsonBody, OptionalJsonBody, PathParams};
 use super::http::routes::Routes;
 use super::members::audit;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::identities::{issuer_key_id, member_hosts};
 

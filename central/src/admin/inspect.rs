@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
 use base::{Epoch, WallMs};
 use central_core::access::{self, Permission};
@@ -16,7 +15,7 @@ use wire::control::NodeAddr;
 use super::http::error::AdminError;
 use super::http::extract::PathParams;
 use super::http::routes::Routes;
-use super::{AdminState, ApiResult, SharedState};
+use super::{AdminState, ApiResult, Json, SharedState};
 use crate::api;
 
 /// The time for a node to accept a connection.

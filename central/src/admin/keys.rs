@@ -6,8 +6,8 @@ pub(super) mod secret;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Name, WallMs};
 use central_core::access::Permission;
 use central_core::catalog::limits::check_size;
@@ -24,7 +24,7 @@ use super::http::extract::{JsonBody, OptionalJsonBody, PathParams};
 use super::http::routes::Routes;
 use super::members::audit;
 use super::propose::ChangeStep;
-use super::{ActorExtension, AdminState, ApiResult, SharedState};
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use secret::{GeneratedSecret, request_digest};
 

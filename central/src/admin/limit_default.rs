@@ -1,7 +1,7 @@
 //! Admin handlers for the default scope of rate and concurrency limits.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::Only;
 use central_core::Command;
 use central_core::access::Permission::{Administer, ReadMesh};
@@ -10,7 +10,7 @@ use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::members::audit;
 use super::propose::ChangeStep;
-use super::{ActorExtension, ApiResult, SharedState};
+use super::{ActorExtension, ApiResult, Json, SharedState};
 use crate::api::{self, LimitDefault};
 use crate::problems::count_unscoped;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use base::{IdError, ModelName, TenantName, WallMs};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Principal};
@@ -15,7 +15,7 @@ use super::http::error::AdminError;
 use super::http::extract::QueryParams;
 use super::http::routes::{Route, Routes};
 use super::http::signature::SchemaSource;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::live::{LiveFilter, SeriesRange, SubscribeError};
 

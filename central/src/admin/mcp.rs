@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{ModelName, Only};
 use central_core::Command;
 use central_core::access::Permission::{Administer, ReadMesh};
@@ -23,7 +23,7 @@ use super::http::paging::QueryReader;
 use super::http::routes::Routes;
 use super::members::audit;
 use super::propose::ChangeStep;
-use super::{ActorExtension, ApiResult, SharedState};
+use super::{ActorExtension, ApiResult, Json, SharedState};
 use crate::api::{self, McpToolState};
 
 const NO_SERVER: &str = "no MCP server has that name; `portolan mcp tools` lists them";

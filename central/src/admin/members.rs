@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{NodeId, Role};
 use central_core::access::Permission;
 use settings::HostPort;
@@ -13,7 +13,7 @@ use wire::control::NodeAddr;
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
 use super::http::routes::Routes;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::consensus::{AdmissionError, MemberChange, MemberError};
 

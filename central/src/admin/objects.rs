@@ -4,9 +4,9 @@ mod conditions;
 mod types;
 mod write;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use base::{ModelName, Name, TenantName};
 use central_core::ReplicatedState;
 use central_core::access::Permission;
@@ -23,7 +23,7 @@ use super::http::openapi::config_name;
 use super::http::paging::{PAGE_LIMITS, QueryReader};
 use super::http::routes::{Content, Route, Routes};
 use super::http::signature::{Components, SchemaSource, reference};
-use super::{ActorExtension, SharedState};
+use super::{ActorExtension, Json, SharedState};
 use crate::api;
 use write::{MAX_NOTE_CHARS, Verb};
 

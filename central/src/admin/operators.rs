@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::Role;
 use central_core::access::Permission;
 use central_core::audit::{AuditCategory, AuditEvent};
@@ -20,7 +20,7 @@ use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::http::signature::HandlerInput;
-use super::{ActorExtension, AdminState, ApiResult, SharedState};
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::identities::issuer_key_id;
 

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Name, TenantName};
 use central_core::access::{ConsoleCommand, ImposedRestrictions, Permission};
 use central_core::keys::{self, personal};
@@ -18,7 +18,7 @@ use super::http::extract::{JsonBody, PathParams, QueryParams};
 use super::http::paging::{PAGE_LIMITS, QueryReader};
 use super::http::routes::Routes;
 use super::keys::{list, object};
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, budgets};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState, budgets};
 use crate::api;
 
 const PEOPLE_PATH: &str = "/v1/tenants/{tenant}/people";

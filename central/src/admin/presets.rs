@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
 use central_core::access::Permission;
 use central_core::model_facts::{self, Service};
@@ -14,7 +13,7 @@ use wire::catalog::network::ProxyChoice;
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
 use super::http::routes::Routes;
-use super::{ApiResult, SharedState};
+use super::{ApiResult, Json, SharedState};
 use crate::api;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);

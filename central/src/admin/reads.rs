@@ -1,8 +1,8 @@
 //! Read-only admin handlers.
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use base::Revision;
 use central_core::access::{self, Permission, Reach};
 use central_core::ledger::{LeaseRow, LedgerRow};
@@ -12,7 +12,7 @@ use super::http::error::AdminError;
 use super::http::extract::QueryParams;
 use super::http::paging::QueryReader;
 use super::http::routes::Routes;
-use super::{ActorExtension, ApiResult, SharedState};
+use super::{ActorExtension, ApiResult, Json, SharedState};
 use crate::api;
 use crate::ledger_scan;
 

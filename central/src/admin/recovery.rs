@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Era, Feature, Name, Role};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Principal};
@@ -21,7 +21,7 @@ use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::members::audit;
 use super::removal::refusal;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::consensus::{MemberSurvey, redial};
 

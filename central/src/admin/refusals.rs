@@ -1,7 +1,7 @@
 //! Admin handlers that explain why a call was refused or failed.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::RequestId;
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
@@ -15,7 +15,7 @@ use super::http::error::AdminError;
 use super::http::extract::PathParams;
 use super::http::routes::Routes;
 use super::requests::request_id_schema;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::status::refusals::RefusalSearch;
 

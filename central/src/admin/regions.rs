@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Feature, Only, RegionName};
 use central_core::access::Permission;
 use central_core::catalog::rename::RegionRename;
@@ -16,7 +16,7 @@ use super::http::extract::{JsonBody, PathParams};
 use super::http::routes::Routes;
 use super::members::audit;
 use super::propose::ChangeStep;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 
 pub(super) fn routes(routes: &mut Routes) {

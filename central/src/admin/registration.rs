@@ -1,7 +1,7 @@
 //! Admin handlers for the tokens with which model servers register.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use central_core::CommandReply;
 use central_core::access::Permission;
 use central_core::registration::RegistrationCommand;
@@ -14,7 +14,7 @@ use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::members::audit;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 
 /// Lets secret scanners and people tell the token from other credentials.

@@ -9,8 +9,8 @@ mod summary;
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::WallMs;
 use central_core::access::{Permission, Reach};
 use futures_util::StreamExt as _;
@@ -25,7 +25,7 @@ use super::http::extract::QueryParams;
 use super::http::paging::{PAGE_LIMITS, QueryReader};
 use super::http::routes::Routes;
 use super::http::signature::SchemaSource;
-use super::{ActorExtension, AdminState, ApiResult, SharedState, usage};
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState, usage};
 use crate::api;
 pub(crate) use histogram_cache::HistogramCache;
 pub(crate) use live_searches::LiveSearches;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use central_core::access::{self, Permission, RevocationContext};
 use central_core::catalog::limits::check_change;
 use central_core::yaml::{self, ReadOptions, ResolvedSecrets};
@@ -18,7 +18,9 @@ use super::http::extract::BufferedBody;
 use super::http::routes::Routes;
 use super::propose::ChangeStep;
 use super::secrets::vault_references;
-use super::{Actor, ActorExtension, AdminState, ApiResult, MAX_FILES_BODY_BYTES, SharedState, parse_json};
+use super::{
+    Actor, ActorExtension, AdminState, ApiResult, Json, MAX_FILES_BODY_BYTES, SharedState, parse_json,
+};
 use crate::api::{ChangeResponse, RevocationsRequest};
 
 /// The time that Vault has for all new secrets of keys. The other revocations then proceed without them.

@@ -1,7 +1,7 @@
 //! Admin handlers of canary rollouts. Each responds with the rollout's status after the change.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Name, Only, WallMs};
 use canary::Findings;
 use central_core::access::Permission;
@@ -16,7 +16,7 @@ use super::http::extract::{JsonBody, OptionalJsonBody, PathParams};
 use super::http::routes::Routes;
 use super::members::audit;
 use super::propose::ChangeStep;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api::{self, RolloutStatus};
 use crate::rollouts::{Verdict, findings, hold_reason, verdict};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{BudgetId, Feature, Name, Role};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
@@ -18,7 +18,7 @@ use super::budgets::account_status;
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
-use super::{ActorExtension, AdminState, ApiResult, SharedState};
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api::RouteExplainRequest;
 
 pub(super) const EXPLAIN_PATH: &str = "/v1/route/explain";

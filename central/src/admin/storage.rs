@@ -1,7 +1,7 @@
 //! Admin handlers for the nodes' disks, and for gaps in the embedded usage stores.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Name, Only, Revision};
 use central_core::Command;
 use central_core::access::Permission;
@@ -13,7 +13,7 @@ use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::members::audit;
-use super::{ActorExtension, AdminState, ApiResult, SharedState};
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api::{self, GapState};
 use crate::usage::members::StoreReport;
 

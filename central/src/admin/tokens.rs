@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Feature, KeyHash, Name, Only, WallMs};
 use central_core::access::{
     AdminToken, AdminTokenCommand, Grant, Grants, Permission, Principal, Reach, TokenIdentity,
@@ -17,7 +17,7 @@ use super::http::extract::{JsonBody, PathParams, QueryParams};
 use super::http::paging::{PAGE_LIMITS, QueryReader};
 use super::http::routes::Routes;
 use super::members::audit;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 
 /// Lets secret scanners and people tell the token from other credentials.

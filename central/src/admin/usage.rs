@@ -8,8 +8,8 @@ mod filters;
 mod spend;
 mod store;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{RequestId, UserHash, WallMs};
 use central_core::access::{Permission, Reach};
 use ring::digest;
@@ -24,7 +24,7 @@ use wire::catalog::{Catalog, Tenant};
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
 use super::http::routes::{Route, Routes};
-use super::{ActorExtension, AdminState, ApiResult, SharedState};
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::usage::{Freshness, UsageError};
 

@@ -1,6 +1,5 @@
 //! The admin handler that verifies a model.
 
-use axum::Json;
 use axum::extract::State;
 use central_core::access::Permission;
 
@@ -8,7 +7,7 @@ use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::members::audit;
-use super::{ActorExtension, AdminState, ApiResult, SharedState};
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::verification::{Verifier, VerifyError};
 

@@ -1,6 +1,5 @@
 //! Admin handlers for webhooks.
 
-use axum::Json;
 use axum::extract::State;
 use base::Name;
 use central_core::access::Permission;
@@ -8,7 +7,7 @@ use central_core::access::Permission;
 use super::http::error::AdminError;
 use super::http::extract::PathParams;
 use super::http::routes::Routes;
-use super::{ApiResult, SharedState};
+use super::{ApiResult, Json, SharedState};
 use crate::api;
 
 pub(super) fn routes(routes: &mut Routes) {

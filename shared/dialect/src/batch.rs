@@ -6,13 +6,11 @@ use base::Usage;
 use bytes::Bytes;
 use json::RawObject;
 use serde_json::json;
-use serde_json::value::RawValue;
 use wire::catalog::{Dialect, Operation};
 
 use crate::ClientApi;
 use crate::kserve::rest::{self, RestBody};
 use crate::kserve::{InferDirection, InferMessage, grpc};
-use crate::openai::scan::parse_array;
 
 /// The members of an embeddings response that each request gets. Any other could describe another request's input.
 const SHARED_MEMBERS: [&str; 4] = ["id", "object", "created", "model"];
@@ -94,28 +92,32 @@ impl BatchItem {
 }
 
 fn read_embeddings(field: &str, body: &Bytes) -> Option<(CommonPart, BatchInputs)> {
-    let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).ok()?;
-    let input = members.remove(field)?;
+    let mut members = RawObject::parse(body)?;
+    let input = json::utf8(members.get(field)?)?;
+    members.remove(field);
     members.remove("user");
     // Binary vectors cannot be split.
-    if members.get("encoding_format").is_some_and(|format| format.get().starts_with("\"bytes")) {
+    if members.get("encoding_format").is_some_and(|format| format.starts_with(b"\"bytes")) {
         return None;
     }
-    let listed: Vec<&RawValue> = parse_array(input).unwrap_or_else(|| vec![input]);
-    let all_start = |starts: fn(char) -> bool| listed.iter().all(|item| item.get().starts_with(starts));
-    let within_brackets = || input.get().strip_circumfix('[', ']');
+    let listed = json::elements(input.as_bytes()).unwrap_or_else(|| vec![input]);
+    let all_start = |starts: fn(char) -> bool| listed.iter().all(|item| item.starts_with(starts));
+    let within_brackets = || input.strip_circumfix('[', ']');
     let (count, json, is_tokens) = if listed.is_empty() {
         return None;
     } else if all_start(|first| first == '"') {
-        (listed.len(), within_brackets().unwrap_or_else(|| input.get()), false)
+        (listed.len(), within_brackets().unwrap_or(input), false)
     } else if all_start(|first| first == '[') {
         (listed.len(), within_brackets()?, true)
     } else if all_start(|first| first.is_ascii_digit()) && within_brackets().is_some() {
-        (1, input.get(), true)
+        (1, input, true)
     } else {
         return None;
     };
-    let fields = members.into_iter().map(|(name, value)| (name, value.get().to_owned())).collect();
+    let fields = members
+        .iter()
+        .map(|(name, value)| Some((name.to_owned(), json::utf8(value)?.to_owned())))
+        .collect::<Option<_>>()?;
     Some((
         CommonPart::Embeddings(fields, is_tokens),
         BatchInputs::Embeddings(count, body.slice_ref(json.as_bytes())),

@@ -143,7 +143,7 @@ fn event_with_usage(api: ClientApi, payload: &[u8], usage: &Usage) -> Option<Byt
 /// OpenAI's events with a usage chunk before `[DONE]`. Some SDKs reject a chunk whose id differs from the stream's.
 fn with_usage_chunk(earlier: &[u8], events: &[u8], usage: &Usage) -> Option<Vec<u8>> {
     let at = find_done(events)?;
-    let last = |events: &[u8]| tree::parse_value(events.get(object_spans(events).pop()?)?).ok();
+    let last = |events: &[u8]| serde_json::from_slice::<Value>(events.get(object_spans(events).pop()?)?).ok();
     let last = last(events).or_else(|| last(earlier)).unwrap_or_default();
     let copied = ["id", "object", "created", "model"].map(|name| Some((name, last.get(name)?.clone())));
     let own = [("choices", json!([])), ("usage", usage_object(ClientApi::Openai, usage))];

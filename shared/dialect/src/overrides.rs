@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use json::{Cursor, IndexedJson, RawObject};
 use memchr::memmem;
-use serde_json::value::RawValue;
 use wire::catalog::RequestOverrides;
 
 const CAP_FIELDS: [&str; 2] = ["max_completion_tokens", "max_tokens"];
@@ -81,7 +80,7 @@ fn rebuild(body: &[u8], overrides: &RequestOverrides) -> Option<Bytes> {
     members.rename(overrides.rename.iter().map(|(old, new)| (old.as_str(), new.as_str())));
     overrides.remove.iter().for_each(|name| members.remove(name));
     for (name, value) in &overrides.set {
-        members.set_borrowed(name, serde_json::from_str::<&RawValue>(value).ok()?.get());
+        members.set_borrowed(name, json::whole_value(value.as_bytes())?);
     }
     // Done last so that nothing overwrites it. If a call has both caps, the hold covers either.
     if let Some(field) = &overrides.cap_field {

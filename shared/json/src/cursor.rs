@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::string::measure;
+use crate::string::{decode, measure};
 
 /// A position in a JSON text. A method returns `None` if the text is invalid or has another kind of value there, and the
 /// cursor is then of no further use.
@@ -138,6 +138,36 @@ pub fn for_each_element<'a>(text: &'a str, mut visit: impl FnMut(&'a str)) -> Op
     Cursor::new(text.as_bytes()).elements(|cursor| text.get(cursor.skip_value()?).map(&mut visit))
 }
 
+/// The text of a member, unless it is null; the last one if its key is repeated. `None` unless `text` starts with a valid object.
+#[must_use]
+pub fn member<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    let mut found = None;
+    for_each_member(text, |key, value| {
+        if decode(key).is_some_and(|key| key == name) {
+            found = Some(value);
+        }
+    })?;
+    found.filter(|value| *value != "null")
+}
+
+/// The text of each element. `None` unless `json` is one array.
+#[must_use]
+pub fn elements(json: &[u8]) -> Option<Vec<&str>> {
+    let text = crate::utf8(json)?;
+    let mut cursor = Cursor::new(json);
+    let mut elements = Vec::new();
+    cursor.elements(|cursor| text.get(cursor.skip_value()?).map(|element| elements.push(element)))?;
+    cursor.peek().is_none().then_some(elements)
+}
+
+/// The text without the whitespace around it. `None` unless `json` is one value.
+#[must_use]
+pub fn whole_value(json: &[u8]) -> Option<&str> {
+    let mut cursor = Cursor::new(json);
+    let span = cursor.skip_value().filter(|_span| cursor.peek().is_none())?;
+    crate::utf8(json.get(span)?)
+}
+
 /// A stack with one bit per container, which is set for an object.
 #[derive(Default)]
 struct OpenContainers {
@@ -202,7 +232,6 @@ fn after_digits(text: &[u8]) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde_json::value::RawValue;
 
     use super::*;
 
@@ -251,10 +280,10 @@ mod tests {
     }
 
     fn assert_read_as_by_serde_json(text: &str) {
-        let expected = serde_json::from_str(text).ok().map(RawValue::get);
-        let mut cursor = Cursor::new(text.as_bytes());
-        let span = cursor.skip_value().filter(|_span| cursor.peek().is_none());
-        assert_eq!(span.map(|span| &text[span]), expected, "{text}");
+        let expected = fuzzing::json::valid_text(text.as_bytes());
+        assert_eq!(whole_value(text.as_bytes()), expected, "{text}");
+        let is_array = expected.is_some_and(|value| value.starts_with('['));
+        assert_eq!(elements(text.as_bytes()).is_some(), is_array, "{text}");
         let mut cursor = Cursor::new(text.as_bytes());
         assert_eq!(enter(&mut cursor).is_some() && cursor.peek().is_none(), expected.is_some(), "{text}");
     }

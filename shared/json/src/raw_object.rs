@@ -173,7 +173,7 @@ pub fn array(elements: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde_json::value::RawValue;
+    use serde::de::IgnoredAny;
 
     use super::*;
 
@@ -186,11 +186,16 @@ mod tests {
         #[test]
         fn any_text_has_the_members_that_serde_json_finds(value in fuzzing::json::texts()) {
             for text in [format!(r#"{{"a":{value}}}"#), value] {
-                let expected = serde_json::from_str::<BTreeMap<String, &RawValue>>(&text).ok();
+                let expected = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(&text).ok();
                 let object = RawObject::parse(text.as_bytes());
                 prop_assert_eq!(object.is_some(), expected.is_some());
-                let expected = expected.iter().flatten().map(|(name, value)| (name.as_str(), value.get().as_bytes()));
-                prop_assert!(object.iter().flat_map(RawObject::iter).eq(expected));
+                prop_assert!(object.iter().flat_map(RawObject::names).eq(expected.iter().flat_map(BTreeMap::keys)));
+                let values = serde_json::from_str::<serde_json::Value>(&text).ok();
+                for (name, value) in object.iter().flat_map(RawObject::iter) {
+                    prop_assert_eq!(fuzzing::json::valid_text(value).map(str::as_bytes), Some(value));
+                    prop_assert_eq!(crate::member(&text, name).unwrap_or("null").as_bytes(), value);
+                    prop_assert!(values.as_ref().is_none_or(|all| serde_json::from_slice(value).ok().as_ref() == all.get(name)));
+                }
             }
         }
     }

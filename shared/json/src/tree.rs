@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use serde_json::{Number, Value};
 
 use crate::string::write_string;
-pub use parse::{Members, NotJsonError, parse, parse_members, parse_object, parse_value, parse_written};
+pub use parse::{Members, NotJsonError, parse, parse_members, parse_object, parse_written};
 pub use text::JsonText;
 
 /// A JSON value that may borrow its strings.

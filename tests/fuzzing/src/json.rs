@@ -1,6 +1,7 @@
 //! JSON texts for the tests of several readers.
 
 use proptest::prelude::*;
+use serde::de::IgnoredAny;
 use serde_json::json;
 
 const LINE: &str = "a \"quoted\" café\\path,\r\n\t漢字 😀 \u{1} and: {more} ";
@@ -84,4 +85,11 @@ pub fn long_requests() -> Vec<String> {
     let escaped =
         format!(r#" {{"messages":[{{"content" : "{escaped}"}}],"model":"m","stream_options":null}}"#);
     vec![agent.to_string(), format!("{media:#}"), gemini.to_string(), escaped]
+}
+
+/// The one value in `json` without the whitespace around it, if `serde_json` can skip it.
+#[must_use]
+pub fn valid_text(json: &[u8]) -> Option<&str> {
+    let text = str::from_utf8(json).ok()?;
+    serde_json::from_str::<IgnoredAny>(text).is_ok().then(|| text.trim_ascii())
 }

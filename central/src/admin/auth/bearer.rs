@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
-use axum::{Json, Router};
 use base::{GenerationCache, KeyHash, Mono, Name, WallMs};
 use central_core::ReplicatedState;
 use central_core::access::{AdminTokenCommand, Permission, Principal};
@@ -27,7 +27,7 @@ use super::actor::{self, Actor};
 use crate::admin::http::connections::ConnectionSlot;
 use crate::admin::http::error::AdminError;
 use crate::admin::http::routes::Routes;
-use crate::admin::{AdminState, SharedState, tokens};
+use crate::admin::{AdminState, Json, SharedState, tokens};
 use crate::api;
 
 /// This path and the next two need no credentials.

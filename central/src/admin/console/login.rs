@@ -5,8 +5,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::{Query, State};
-use axum::{Extension, Json};
 use central_core::ReplicatedState;
 use central_core::access::{ConsoleCommand, ConsoleCredential, Permission};
 use central_core::audit::{AuditActor, AuditEvent};
@@ -20,7 +20,7 @@ use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::JsonBody;
 use crate::admin::http::routes::Routes;
 use crate::admin::http::signature::HandlerInput;
-use crate::admin::{AdminState, ApiResult, SharedState};
+use crate::admin::{AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::console::DEFAULT_SESSION_S;
 

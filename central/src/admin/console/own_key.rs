@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{ModelName, TenantName, WallMs};
 use central_core::access::{Grant, Permission, Principal, Reach, is_visible_id};
 use central_core::keys::personal;
@@ -16,7 +16,7 @@ use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::QueryParams;
 use crate::admin::http::paging::QueryReader;
 use crate::admin::http::routes::Routes;
-use crate::admin::{ActorExtension, AdminState, ApiResult, SharedState, budgets, keys, usage};
+use crate::admin::{ActorExtension, AdminState, ApiResult, Json, SharedState, budgets, keys, usage};
 use crate::api;
 
 pub(super) const DEFAULT_DAYS: u64 = 30;

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Name, TenantName, UserHash};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Principal};
@@ -18,7 +18,7 @@ use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::PathParams;
 use crate::admin::http::routes::Routes;
 use crate::admin::keys::secret::GeneratedSecret;
-use crate::admin::{ActorExtension, AdminState, ApiResult, SharedState, budgets, keys};
+use crate::admin::{ActorExtension, AdminState, ApiResult, Json, SharedState, budgets, keys};
 use crate::api;
 use crate::consensus::AuditScope;
 

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use base::{KeyHash, Only, WallMs};
 use central_core::access::{ConsoleCommand, ConsoleCredential, Permission, Principal};
 use central_core::audit::{AuditActor, AuditEvent};
@@ -24,7 +24,7 @@ use crate::admin::http::connections::network;
 use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::{JsonBody, OptionalJsonBody};
 use crate::admin::http::routes::Routes;
-use crate::admin::{ActorExtension, AdminState, ApiResult, SharedState};
+use crate::admin::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 
 const DEFAULT_LINK_S: u64 = 60;

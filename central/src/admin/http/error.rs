@@ -1,6 +1,5 @@
 //! The admin API's error type, and the mapping of internal errors to HTTP responses.
 
-use axum::Json;
 use axum::response::{IntoResponse, Response};
 use base::Name;
 use central_core::CommandRejection;
@@ -10,6 +9,7 @@ use http::StatusCode;
 use settings::SettingError;
 use usage_store::UsageStoreError;
 
+use super::json::Json;
 use crate::api::ErrorResponse;
 use crate::consensus::{MemberError, ProposeError, ReadError};
 use crate::seal::SealError;

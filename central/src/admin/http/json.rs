@@ -1,6 +1,10 @@
-//! Parses request bodies. JSON Schema counts `5.0` as an integer, and some clients write every number that way.
+//! Parses request bodies, and writes responses. JSON Schema counts `5.0` as an integer, and some clients write every number that way.
 
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -11,6 +15,23 @@ const MAX_REPARSED_BYTES: usize = 1024 * 1024;
 
 /// 2⁵³. From here on, a float may be another integer than the one that was written.
 const FIRST_INEXACT: f64 = 9_007_199_254_740_992.0;
+
+/// A JSON response. axum's own would enable `serde_json`'s feature `raw_value`, which the workspace forbids.
+#[derive(Debug)]
+pub(crate) struct Json<T>(pub(crate) T);
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        json_response(serde_json::to_vec(&self.0))
+    }
+}
+
+fn json_response(body: serde_json::Result<Vec<u8>>) -> Response {
+    match body {
+        Ok(body) => ([(CONTENT_TYPE, HeaderValue::from_static("application/json"))], body).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
 
 pub(crate) fn parse_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
     let parsed = serde_json::from_slice::<T>(body).or_else(|error| match with_integers(body) {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use axum::{Extension, Json};
 use base::{ModelName, Name, RegionName, TenantName};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -12,6 +12,7 @@ use utoipa::openapi::{RefOr, Schema};
 use wire::regions::SiteName;
 
 use super::extract::{BufferedBody, JsonBody, OptionalJsonBody, PathParams, QueryParams};
+use super::json::Json;
 use super::routes::{Content, Route};
 
 /// A schema that is built only when the document is.

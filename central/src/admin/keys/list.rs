@@ -1,7 +1,7 @@
 //! Lists API keys in pages. A page costs one search for its cursor, and one pass over the keys that its filters skip.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Name, TenantName, WallMs};
 use central_core::access::{Permission, Reach};
 use central_core::catalog::IndexedCatalog;
@@ -15,7 +15,7 @@ use crate::admin::http::extract::QueryParams;
 use crate::admin::http::paging::{PAGE_LIMITS, QueryReader};
 use crate::admin::http::routes::Routes;
 use crate::admin::http::signature::SchemaSource;
-use crate::admin::{ActorExtension, ApiResult, SharedState};
+use crate::admin::{ActorExtension, ApiResult, Json, SharedState};
 use crate::api::{ApiKeyRow, KeyPage, KeyState};
 
 /// Maximum number of `label` filters: as many as a key can have labels.

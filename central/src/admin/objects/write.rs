@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use base::level::FIRST_LEVEL;
 use bytes::Bytes;
 use central_core::access::{Permission, Reach};
@@ -31,7 +31,7 @@ use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::{BufferedBody, PathParams, QueryParams};
 use crate::admin::http::paging::QueryReader;
 use crate::admin::propose::ChangeStep;
-use crate::admin::{ActorExtension, AdminState, SharedState, parse_json};
+use crate::admin::{ActorExtension, AdminState, Json, SharedState, parse_json};
 use crate::api::{ApplyRequest, ChangeResponse, ObjectChangeResponse};
 
 pub(super) const MAX_NOTE_CHARS: usize = 1_024;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Name, RequestId};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
@@ -18,7 +18,7 @@ use super::{FEATURE, summary, tenant_scope};
 use crate::admin::auth::tenant_filter;
 use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::PathParams;
-use crate::admin::{ActorExtension, AdminState, ApiResult, SharedState, refusals, usage};
+use crate::admin::{ActorExtension, AdminState, ApiResult, Json, SharedState, refusals, usage};
 use crate::api::{self, RequestSource};
 
 /// An edge may have to read its whole failure log.

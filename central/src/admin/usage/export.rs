@@ -1,7 +1,7 @@
 //! The admin handler that exports receipts in log order, from a cursor that is valid at every central node.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use base::{Era, Revision, TenantName};
 use central_core::access::{Permission, Reach};
 use http::StatusCode;
@@ -12,7 +12,7 @@ use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::QueryParams;
 use crate::admin::http::paging::QueryReader;
 use crate::admin::http::routes::Routes;
-use crate::admin::{ActorExtension, ApiResult, SharedState};
+use crate::admin::{ActorExtension, ApiResult, Json, SharedState};
 use crate::api::{ExportedReceipt, ReceiptExportPage};
 use crate::usage::Freshness;
 

@@ -5,9 +5,9 @@ mod statement;
 
 use std::ops::Range;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use base::{NanoUsd, WallMs};
 use central_core::access::Permission;
 use central_core::events::DisplayCurrency;
@@ -19,7 +19,7 @@ use super::{DAY_MS, UsageParams, describe_filters, non_empty, page_limit};
 use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::QueryParams;
 use crate::admin::http::routes::Routes;
-use crate::admin::{ActorExtension, SharedState, currency};
+use crate::admin::{ActorExtension, Json, SharedState, currency};
 use crate::api;
 use crate::usage::Freshness;
 

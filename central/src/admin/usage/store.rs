@@ -1,7 +1,7 @@
 //! Admin handlers that show the usage store, and start the migration to ClickHouse.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
 use central_core::access::Permission;
 use central_core::usage_store::{StorePhase, UsageStoreCommand};
 use http::StatusCode;
@@ -9,7 +9,7 @@ use http::StatusCode;
 use crate::admin::http::error::AdminError;
 use crate::admin::http::routes::Routes;
 use crate::admin::members::audit;
-use crate::admin::{ActorExtension, ApiResult, SharedState};
+use crate::admin::{ActorExtension, ApiResult, Json, SharedState};
 use crate::api::{MigrationState, UsageStoreKind, UsageStoreResponse};
 
 pub(super) fn routes(routes: &mut Routes) {

@@ -3,7 +3,6 @@
 use content::{ContentError, GateMode, RuleScanner, TextCollector, list_texts};
 use dialect::ClientApi;
 use guardrails::Action::Mask;
-use serde_json::value::RawValue;
 
 use crate::prompts::{INSERTIONS, with_prompt, without_insertion};
 use crate::samples::{FORMATS, Part, builtins, client_events, pieces};
@@ -74,5 +73,5 @@ fn a_mutated_stream_has_one_outcome_however_it_is_read() {
 }
 
 fn is_json(bytes: &[u8]) -> bool {
-    serde_json::from_slice::<&RawValue>(bytes).is_ok()
+    fuzzing::json::valid_text(bytes).is_some()
 }

@@ -6,9 +6,8 @@ use std::io;
 use base::RequestId;
 use bytes::Bytes;
 use runtime::Host;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::value::RawValue;
+use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::content::ContentReader;
@@ -36,7 +35,21 @@ pub(super) struct BatchLine {
     pub(super) custom_id: String,
     method: String,
     url: String,
-    pub(super) body: Box<RawValue>,
+    /// The text of the request.
+    #[serde(deserialize_with = "skip_body")]
+    pub(super) body: String,
+}
+
+impl BatchLine {
+    fn parse(json: &str) -> serde_json::Result<Self> {
+        let line = serde_json::from_str(json)?;
+        Ok(Self { body: json::member(json, "body").unwrap_or_default().to_owned(), ..line })
+    }
+}
+
+/// Requires the field. Serde cannot give its text.
+fn skip_body<'de, D: Deserializer<'de>>(body: D) -> Result<String, D::Error> {
+    IgnoredAny::deserialize(body).map(|IgnoredAny| String::new())
 }
 
 /// The `stream` field of a batch line's body, read to reject streaming requests.
@@ -53,8 +66,9 @@ impl BatchInput {
             return Ok(None);
         }
         let next = at + text.len() as u64;
-        let parsing =
-            host.compute_if_large(text.len(), move || serde_json::from_slice::<BatchLine>(content(&text)));
+        let parsing = host.compute_if_large(text.len(), move || {
+            BatchLine::parse(json::utf8(content(&text)).unwrap_or_default())
+        });
         Ok(Some((parsing.await.map_err(|_lost| io::ErrorKind::Interrupted)??, next)))
     }
 
@@ -155,9 +169,9 @@ fn validate_line(
         ("invalid_url", "`method` must be POST.")
     } else if line.url != endpoint {
         return Some(("invalid_url", format!("`url` must be the batch's endpoint, {endpoint}.")));
-    } else if !line.body.get().starts_with('{') {
+    } else if !line.body.starts_with('{') {
         ("invalid_request", "`body` must be a JSON object, without quotes around it.")
-    } else if !serde_json::from_str(line.body.get()).is_ok_and(|StreamFlag { stream }| stream != Some(true)) {
+    } else if !serde_json::from_str(&line.body).is_ok_and(|StreamFlag { stream }| stream != Some(true)) {
         ("invalid_request", "`body.stream` must be false or absent; a batch cannot stream.")
     } else if ids.len() >= MAX_CALLS {
         ("too_many_requests", "A batch has at most 50,000 calls; split the file.")
@@ -188,20 +202,18 @@ fn parse_line(text: &[u8]) -> Result<BatchLine, String> {
     let json = str::from_utf8(json).map_err(|error| {
         format!("The line is not UTF-8 at byte {}; save the file as UTF-8.", error.valid_up_to() + 1)
     })?;
-    serde_json::from_str(json).map_err(|_may_quote_content| describe_invalid(json))
+    BatchLine::parse(json).map_err(|_may_quote_content| describe_invalid(json))
 }
 
 fn describe_invalid(json: &str) -> String {
-    let fields: BTreeMap<String, &RawValue> = match serde_json::from_str(json) {
-        Ok(fields) => fields,
-        Err(error) => {
-            let reason = error.to_string().replace(" at line 1 column ", " at column ");
-            return format!("The line is not valid JSON: {reason}. Each line must hold one whole object.");
-        }
-    };
-    let problem = |name: &str| match fields.get(name) {
+    if let Err(error) = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(json) {
+        let reason = error.to_string().replace(" at line 1 column ", " at column ");
+        return format!("The line is not valid JSON: {reason}. Each line must hold one whole object.");
+    }
+    let fields = json::RawObject::parse(json.as_bytes()).unwrap_or_default();
+    let problem = |name: &str| match fields.original(name) {
         None => Some(format!("`{name}` is missing; a line has `custom_id`, `method`, `url` and `body`.")),
-        Some(value) if name != "body" && serde_json::from_str::<String>(value.get()).is_err() => {
+        Some(value) if name != "body" && serde_json::from_slice::<String>(value).is_err() => {
             Some(format!("`{name}` must be a string; put it in quotes."))
         }
         Some(_valid) => None,

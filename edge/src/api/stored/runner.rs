@@ -278,7 +278,7 @@ impl BatchRunner<'_> {
             {
                 let request =
                     *self.progress.open.entry(at).or_insert_with(|| self.endpoint.next_request_id());
-                self.window.on_body(line.body.get().len());
+                self.window.on_body(line.body.len());
                 due.push((at, request, line, self.terms()));
             }
             Box::pin(self.commit()).await?;
@@ -394,7 +394,7 @@ impl BatchRunner<'_> {
             CallOrigin::Batch(Arc::clone(&call)),
             request,
             self.batch.order.call_target().unwrap_or_default(),
-            line.body.get().to_owned().into(),
+            line.body.into(),
         );
         let memory = self.endpoint.edge.dispatcher.response_memory().clone();
         let custom_id = line.custom_id;

@@ -6,7 +6,6 @@ use dialect::{ClientApi, UpstreamApi};
 use memchr::memmem;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-use serde_json::value::RawValue;
 use wire::catalog::Operation;
 use wire::siblings::ResponseForm;
 
@@ -70,7 +69,7 @@ impl ExpectedAnswer {
     pub(super) fn is_met_by(self, form: ResponseForm, body: &[u8], output: Tokens) -> bool {
         if !matches!(self.operation, Operation::Chat | Operation::Completions) {
             return !body.trim_ascii().is_empty()
-                && serde_json::from_slice(body).ok().is_none_or(|json| has_results(json, 4));
+                && json::whole_value(body).is_none_or(|json| has_results(json, 4));
         }
         let reader = reshape::reader_of(self.api);
         let merged =
@@ -156,19 +155,18 @@ fn has_irregular_end(body: &[u8]) -> bool {
     })
 }
 
-/// Whether `json` has no error, and no result that is empty or null, down to `depth`. Servers write NaN as null.
-fn has_results(json: &RawValue, depth: u8) -> bool {
+/// Whether the JSON `text` has no error, and no result that is empty or null, down to `depth`. Servers write NaN as null.
+fn has_results(text: &str, depth: u8) -> bool {
     let Some(depth) = depth.checked_sub(1) else { return true };
-    let text = json.get();
-    if let Ok(members) = serde_json::from_str::<std::collections::BTreeMap<String, &RawValue>>(text) {
-        let mut results = RESULT_MEMBERS.iter().filter_map(|name| members.get(*name));
+    if let Some(members) = json::RawObject::parse(text.as_bytes()) {
+        let mut results = RESULT_MEMBERS.iter().filter_map(|name| json::utf8(members.original(name)?));
         return !members.is_empty()
-            && members.get("error").is_none_or(|error| error.get() == "null")
+            && members.get("error").is_none()
             && results.all(|result| has_results(result, depth));
     }
     match text.strip_prefix('[').map(str::trim_start) {
-        Some(items) if items.starts_with('{') => serde_json::from_str::<Vec<&RawValue>>(text)
-            .is_ok_and(|items| items.into_iter().all(|item| has_results(item, depth))),
+        Some(items) if items.starts_with('{') => json::elements(text.as_bytes())
+            .is_some_and(|items| items.into_iter().all(|item| has_results(item, depth))),
         Some(items) => !items.starts_with(']') && !items.starts_with("null"),
         None => text != "null" && text != "\"\"",
     }

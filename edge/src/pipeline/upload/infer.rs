@@ -11,7 +11,7 @@ use dialect::canon::ConversionError;
 use http::header::CONTENT_TYPE;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::temp_file::StoredBytes;
@@ -41,13 +41,11 @@ pub(crate) struct InferUpload {
 /// A JSON body.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct JsonRequest<'a> {
+struct JsonRequest {
     model: Option<String>,
     user: Option<String>,
-    #[serde(borrow)]
-    data: Option<&'a RawValue>,
-    #[serde(borrow)]
-    parameters: Option<&'a RawValue>,
+    data: Option<IgnoredAny>,
+    parameters: Option<IgnoredAny>,
 }
 
 impl InferUpload {
@@ -114,8 +112,9 @@ impl InferUpload {
             let hint = "send an object with `model`, `data` in base64 and `parameters`, or other bytes as application/octet-stream";
             ConversionError::new("", format!("The JSON body is invalid at {place}; {hint}."))
         })?;
-        let parse = |raw: &RawValue| {
-            let within = Some(raw.get()).filter(|json| json.len() <= MAX_PARAMETER_BYTES);
+        let text_of = |name| json::utf8(json).and_then(|json| json::member(json, name)).unwrap_or_default();
+        let parse = |IgnoredAny| {
+            let within = Some(text_of("parameters")).filter(|json| json.len() <= MAX_PARAMETER_BYTES);
             let hint = "must be an object of at most 1 MiB; send larger input as bytes";
             within
                 .and_then(|json| serde_json::from_str(json).ok())
@@ -125,9 +124,10 @@ impl InferUpload {
         for (name, value) in [("model", model), ("user", user)] {
             fields.extend(value.map(|value| (name.to_owned(), value.into())));
         }
-        let decode = |raw: &RawValue| {
-            let bytes =
-                serde_json::from_str::<String>(raw.get()).ok().and_then(|text| STANDARD.decode(text).ok());
+        let decode = |IgnoredAny| {
+            let bytes = serde_json::from_str::<String>(text_of("data"))
+                .ok()
+                .and_then(|text| STANDARD.decode(text).ok());
             bytes.ok_or_else(|| {
                 ConversionError::new("data", "must be a string of padded base64, without line breaks")
             })

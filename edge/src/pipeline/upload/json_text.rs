@@ -135,7 +135,7 @@ mod tests {
         ];
         fuzzing::check(&samples, |body| {
             let Some(rewritten) = with_integers(&body.to_vec().into()) else { return };
-            serde_json::from_slice::<&serde_json::value::RawValue>(&rewritten).unwrap();
+            fuzzing::json::valid_text(&rewritten).unwrap();
             assert!(
                 rewritten.len() <= body.len() + MAX_NUMBER_BYTES * memchr::memchr_iter(b':', body).count()
             );

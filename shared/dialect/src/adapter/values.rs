@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::openai::StreamReadError;
 
 pub(crate) fn parse(bytes: &[u8]) -> Result<Value, StreamReadError> {
-    json::tree::parse_value(bytes).map_err(|_no_json| StreamReadError::Malformed)
+    serde_json::from_slice(bytes).map_err(|_no_json| StreamReadError::Malformed)
 }
 
 /// Returns the string at `pointer`, or an empty one.

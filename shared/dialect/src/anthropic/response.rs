@@ -22,7 +22,7 @@ pub struct AnthropicResponseDefaults<'a> {
 /// # Errors
 /// [`BadResponseError`] if the body is not a valid response. An empty response with a stop reason is valid.
 pub fn read_response(body: &[u8]) -> Result<ChatResponse, BadResponseError> {
-    let root = json::tree::parse_value(body).map_err(|_not_json| BadResponseError::Malformed)?;
+    let root: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
     let is_error = root.get("type").and_then(Value::as_str) == Some("error");
     if is_error || root.get("error").is_some_and(|error| !error.is_null()) {
         return Err(BadResponseError::Error(error::upstream_error(body).unwrap_or_default()));

@@ -113,7 +113,7 @@ impl BedrockBlockWriter<'_> {
                 "has an earlier call whose arguments are not valid JSON; fix that message",
             )
         };
-        let input = json::tree::parse_value(call.arguments.as_bytes()).map_err(invalid)?;
+        let input: Value = serde_json::from_str(&call.arguments).map_err(invalid)?;
         Ok(json!({"toolUse": {"toolUseId": call.id, "name": call.name, "input": input}}))
     }
 

@@ -3,7 +3,6 @@
 //! Titan takes one text in a request. The body for several is a list of requests, which the serving node sends one by one.
 
 use bytes::Bytes;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::adapter::values::object;
@@ -48,8 +47,8 @@ pub(crate) fn write_embed(embed: &EmbeddingsCall, texts: &[Value]) -> Result<Val
 /// The requests in the body of an embeddings call to Bedrock or Vertex AI; `None` if it is a single one.
 #[must_use]
 pub fn split_embeddings_call(body: &Bytes) -> Option<Vec<Bytes>> {
-    let requests: Vec<&RawValue> = serde_json::from_slice(body).ok()?;
-    Some(requests.iter().map(|request| body.slice_ref(request.get().as_bytes())).collect())
+    let requests = json::elements(body)?;
+    Some(requests.iter().map(|request| body.slice_ref(request.as_bytes())).collect())
 }
 
 /// Joins their responses, which are in the format of `api`.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use json::RawObject;
 use json::shape::{self, ShapeCheck};
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 use tensors::elements;
 
@@ -33,7 +34,7 @@ pub struct RestBody {
 }
 
 /// The fields of one object, still as JSON text.
-struct RawJsonObject<'a>(BTreeMap<String, &'a RawValue>);
+struct RawJsonObject<'a>(RawObject<'a>);
 
 /// Parses a body; `json_length` is its [`JSON_LENGTH_HEADER`]. Fields that an [`InferMessage`] cannot hold are recorded
 /// in `losses`.
@@ -153,25 +154,33 @@ impl InferMessage {
 
 impl<'a> RawJsonObject<'a> {
     fn parse(json: &'a [u8]) -> Result<Self, String> {
-        serde_json::from_slice(json).map(Self).map_err(|error| {
-            format!("is not a JSON object (line {}, column {})", error.line(), error.column())
+        RawObject::parse(json).map(Self).ok_or_else(|| {
+            let error = serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(json).err();
+            let place = error.map(|error| format!(" (line {}, column {})", error.line(), error.column()));
+            format!("is not a JSON object{}", place.unwrap_or_default())
         })
     }
 
+    /// Removes a field, and returns its text unless it is null.
+    fn take_text(&mut self, name: &str) -> Option<&'a str> {
+        let text = self.0.get(name).and_then(json::utf8);
+        self.0.remove(name);
+        text
+    }
+
     fn take<T: Deserialize<'a>>(&mut self, name: &str) -> Result<Option<T>, String> {
-        self.0.remove(name).map_or(Ok(None), |raw| {
-            serde_json::from_str(raw.get()).map_err(|_other| format!("has `{name}` of the wrong type"))
-        })
+        self.take_text(name).map(serde_json::from_str).transpose().map_err(|_other| wrong_type(name))
     }
 
     fn require<T: Deserialize<'a>>(&mut self, name: &str) -> Result<T, String> {
         self.take(name)?.ok_or_else(|| format!("lacks `{name}`"))
     }
 
-    fn items(&mut self, name: &str) -> Result<Option<Vec<&'a RawValue>>, String> {
-        match self.take::<Vec<_>>(name)? {
-            Some(items) if items.len() > MAX_TENSORS => Err(format!("has more than {MAX_TENSORS} `{name}`")),
-            items => Ok(items),
+    fn items(&mut self, name: &str) -> Result<Option<Vec<&'a str>>, String> {
+        let Some(list) = self.take_text(name) else { return Ok(None) };
+        match json::elements(list.as_bytes()).ok_or_else(|| wrong_type(name))? {
+            items if items.len() > MAX_TENSORS => Err(format!("has more than {MAX_TENSORS} `{name}`")),
+            items => Ok(Some(items)),
         }
     }
 
@@ -198,8 +207,12 @@ impl<'a> RawJsonObject<'a> {
     }
 
     fn finish(self, losses: &mut LossReport) {
-        self.0.into_keys().for_each(|name| losses.drop(name, ""));
+        self.0.names().for_each(|name| losses.drop(name.to_owned(), ""));
     }
+}
+
+fn wrong_type(name: &str) -> String {
+    format!("has `{name}` of the wrong type")
 }
 
 fn envelope(members: &mut RawJsonObject<'_>, losses: &mut LossReport) -> Result<InferMessage, String> {
@@ -214,15 +227,15 @@ fn envelope(members: &mut RawJsonObject<'_>, losses: &mut LossReport) -> Result<
     })
 }
 
-fn tensor(json: &RawValue, binary: &mut Bytes, losses: &mut LossReport) -> Result<InferTensor, String> {
-    let mut members = RawJsonObject::parse(json.get().as_bytes())?;
+fn tensor(json: &str, binary: &mut Bytes, losses: &mut LossReport) -> Result<InferTensor, String> {
+    let mut members = RawJsonObject::parse(json.as_bytes())?;
     let name = members.require("name")?;
     let shape = members.require("shape")?;
     let datatype = datatype(&members.require::<String>("datatype")?)?;
     let mut parameters = members.parameters(losses)?;
     let data = match (
         parameters.remove(BINARY_SIZE_PARAM).and_then(|size| size.choice),
-        members.take::<&RawValue>("data")?,
+        members.take_text("data"),
     ) {
         (Some(Choice::Int(size)), None) => {
             let within = usize::try_from(size).ok().filter(|size| *size <= binary.len());
@@ -233,7 +246,7 @@ fn tensor(json: &RawValue, binary: &mut Bytes, losses: &mut LossReport) -> Resul
                 )
             })?)
         }
-        (None, Some(data)) => elements::from_json(datatype, data.get())
+        (None, Some(data)) => elements::from_json(datatype, data)
             .ok_or_else(|| format!("has `data` that is not all {}", datatype.as_str()))?
             .into(),
         _both_or_neither => {
@@ -244,8 +257,8 @@ fn tensor(json: &RawValue, binary: &mut Bytes, losses: &mut LossReport) -> Resul
     InferTensor { name, datatype, shape, parameters, data }.validate()
 }
 
-fn wanted(json: &RawValue, losses: &mut LossReport) -> Result<RequestedOutput, String> {
-    let mut members = RawJsonObject::parse(json.get().as_bytes())?;
+fn wanted(json: &str, losses: &mut LossReport) -> Result<RequestedOutput, String> {
+    let mut members = RawJsonObject::parse(json.as_bytes())?;
     let wanted = RequestedOutput { name: members.require("name")?, parameters: members.parameters(losses)? };
     members.finish(losses);
     Ok(wanted)

@@ -2,12 +2,13 @@
 //! changed, and a client's `response.create` is queued while another response is pending or active, because a hold
 //! covers one response at a time.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use base::{Code, Usage};
 use bytes::Bytes;
+use json::RawObject;
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
 use super::{results, scan};
@@ -50,12 +51,11 @@ pub struct MeteredServerEvent {
 /// The fields that session tracking reads from a Realtime event or from the `response` nested in it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct RealtimeEvent<'a> {
+struct RealtimeEvent {
     r#type: String,
     id: String,
     item_id: Option<String>,
-    #[serde(borrow)]
-    usage: Option<&'a RawValue>,
+    usage: Option<IgnoredAny>,
     response: Option<Box<Self>>,
 }
 
@@ -88,7 +88,7 @@ impl RealtimeSession {
         if kind == "session.update" {
             return without_model(&event)
                 .map(Some)
-                .map_err(|_other| ConversionError::new("session", "must be an object"));
+                .ok_or_else(|| ConversionError::new("session", "must be an object"));
         }
         if kind != "response.create" {
             return Ok(Some(event));
@@ -134,7 +134,12 @@ impl RealtimeSession {
         let RealtimeEvent { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
         let response = response.unwrap_or_default();
         let item = item_id.unwrap_or_default();
-        let usage = response.usage.or(usage).and_then(|raw| results::usage(raw.get(), self.tokens_per_s));
+        let report = match (response.usage, usage) {
+            (Some(IgnoredAny), _) => json::member(json::member(json::utf8(event)?, "response")?, "usage"),
+            (None, Some(IgnoredAny)) => json::member(json::utf8(event)?, "usage"),
+            (None, None) => None,
+        };
+        let usage = report.and_then(|raw| results::usage(raw, self.tokens_per_s));
         let mut metered = MeteredServerEvent {
             event: event.clone(),
             is_billed: false,
@@ -197,15 +202,19 @@ impl RealtimeSession {
 
 /// Removes the model from a session update. SDKs repeat it there, and a different model would be served at this one's
 /// price.
-fn without_model(update: &[u8]) -> serde_json::Result<Bytes> {
-    type Members = BTreeMap<String, Box<RawValue>>;
-    let mut update: Members = serde_json::from_slice(update)?;
-    for (_name, session) in update.iter_mut().filter(|(name, _value)| name.eq_ignore_ascii_case("session")) {
-        let mut settings: Members = serde_json::from_str(session.get())?;
-        settings.retain(|name, _value| !name.eq_ignore_ascii_case("model"));
-        *session = serde_json::value::to_raw_value(&settings)?;
+fn without_model(update: &[u8]) -> Option<Bytes> {
+    let given = RawObject::parse(update)?;
+    let mut update = given.clone();
+    for (name, session) in given.iter().filter(|(name, _value)| name.eq_ignore_ascii_case("session")) {
+        let given = RawObject::parse(session)?;
+        let mut settings = given.clone();
+        given
+            .names()
+            .filter(|name| name.eq_ignore_ascii_case("model"))
+            .for_each(|name| settings.remove(name));
+        update.set(name, settings.write());
     }
-    serde_json::to_vec(&update).map(Bytes::from)
+    Some(update.write())
 }
 
 /// Builds an event for a gateway error.

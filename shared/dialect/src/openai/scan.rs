@@ -7,8 +7,7 @@ use json::IndexedJson;
 use json::index::Value;
 use json::shape::{self, ShapeCheck};
 use json::tree::{self, Json, Object};
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 
 use super::BadRequestError;
 use crate::canon::ConversionError;
@@ -28,11 +27,6 @@ pub(crate) fn object<'a, const N: usize>(
     names: &'static [&'static str; N],
 ) -> Result<ScannedFields<'a, N>, BadRequestError> {
     object_and(json, names, &[]).map(|(fields, [])| fields)
-}
-
-/// The elements of an array; `None` for any other value. A string is not given to serde, whose error would quote all of it.
-pub(crate) fn parse_array<'a, T: Deserialize<'a>>(value: &'a RawValue) -> Option<Vec<T>> {
-    value.get().starts_with('[').then(|| serde_json::from_str(value.get()).ok()).flatten()
 }
 
 /// Parses a request body. It rejects what [`object`] rejects, but scans only a body that needs an error message.
@@ -102,7 +96,7 @@ fn describe_fault(body: &[u8]) -> String {
 
 /// The reason that `serde_json` gives for refusing an object, with its position.
 pub(super) fn syntax_error(object: &str) -> String {
-    let parsed = serde_json::from_str::<BTreeMap<String, &RawValue>>(object);
+    let parsed = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(object);
     parsed.err().map(|error| error.to_string()).unwrap_or_default()
 }
 

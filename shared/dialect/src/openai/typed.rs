@@ -6,7 +6,6 @@ use bytes::Bytes;
 use json::framing::sse::{EventAction, read_event};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::value::RawValue;
 
 use super::{StreamReadError, results, upstream_error};
 
@@ -25,12 +24,11 @@ pub(crate) struct TypedEventMeter {
 
 /// A transcription, speech or image event, reduced to the fields that metering reads.
 #[derive(Deserialize)]
-struct TypedEvent<'a> {
+struct TypedEvent {
     #[serde(default)]
     r#type: String,
     error: Option<IgnoredAny>,
-    #[serde(borrow)]
-    usage: Option<&'a RawValue>,
+    usage: Option<IgnoredAny>,
 }
 
 impl TypedEventMeter {
@@ -39,11 +37,11 @@ impl TypedEventMeter {
         if self.done || payload.is_empty() {
             return EventAction::Drop;
         }
-        match serde_json::from_slice::<TypedEvent<'_>>(&payload) {
+        match serde_json::from_slice::<TypedEvent>(&payload) {
             Ok(TypedEvent { r#type, error: None, usage }) if r#type != "error" => {
                 (self.started, self.done) = (true, FINAL_EVENT_TYPES.contains(&r#type.as_str()));
-                self.usage =
-                    usage.and_then(|raw| results::usage(raw.get(), self.tokens_per_s)).or(self.usage);
+                let report = usage.and_then(|IgnoredAny| json::member(json::utf8(&payload)?, "usage"));
+                self.usage = report.and_then(|raw| results::usage(raw, self.tokens_per_s)).or(self.usage);
             }
             Ok(_error) => {
                 self.fault = Some(StreamReadError::Error(upstream_error(&payload).unwrap_or_default()));

@@ -4,6 +4,7 @@ use base::{Tokens, Usage};
 use bytes::Bytes;
 use json::framing::sse::{self, read_event};
 use json::tree::{self, Json};
+use serde_json::Value;
 use wire::catalog::policy::prefill::PrefillStyle;
 
 use super::chunks::ChunkIdentity;
@@ -164,7 +165,7 @@ impl StreamSplicer {
         for event in sse::split_events(events) {
             seam.meter.inspect(&event);
             let payload = read_event(&event).data.lines().join(&b'\n');
-            match tree::parse_value(&payload) {
+            match serde_json::from_slice::<Value>(&payload) {
                 Ok(parsed) if self.shape == StreamShape::Messages => {
                     self.blocks.rewrite(parsed, seam, &mut out);
                 }

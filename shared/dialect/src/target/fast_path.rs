@@ -5,7 +5,6 @@ use std::borrow::Cow;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::value::RawValue;
 
 use super::UpstreamApi;
 use crate::canon::{ChatEvent, UsageTracker};
@@ -44,7 +43,7 @@ struct Response<'a> {
     #[serde(borrow)]
     candidates: [Candidate<'a>; 1],
     #[serde(rename = "usageMetadata", alias = "usage_metadata")]
-    usage: Option<&'a RawValue>,
+    usage: Option<IgnoredAny>,
     error: Option<IgnoredAny>,
 }
 
@@ -79,7 +78,7 @@ impl TextFastPath {
         };
         let [before, after] = &mut self.written;
         *after = after.saturating_add(text.len() as u64);
-        if let Some(report) = report.map(RawValue::get).filter(|report| *report != self.report) {
+        if let Some(report) = report.filter(|report| *report != self.report) {
             report.clone_into(&mut self.report);
             *before = before.saturating_add(std::mem::take(after));
         }
@@ -98,7 +97,11 @@ impl TextFastPath {
     }
 }
 
-fn parse_text_event(api: UpstreamApi, started: u128, payload: &str) -> Option<(Text<'_>, Option<&RawValue>)> {
+fn usage_report(event: &str) -> Option<&str> {
+    json::member(event, "usageMetadata").or_else(|| json::member(event, "usage_metadata"))
+}
+
+fn parse_text_event(api: UpstreamApi, started: u128, payload: &str) -> Option<(Text<'_>, Option<&str>)> {
     match api {
         UpstreamApi::Openai | UpstreamApi::Responses => None,
         UpstreamApi::Anthropic => {
@@ -113,7 +116,7 @@ fn parse_text_event(api: UpstreamApi, started: u128, payload: &str) -> Option<(T
                 && reason.is_none()
                 && grounding.is_none()
                 && started.checked_shr(index)? & 1 == 1)
-                .then_some((text, usage))
+                .then(|| (text, usage.and_then(|IgnoredAny| usage_report(payload))))
         }
     }
 }

@@ -20,7 +20,7 @@ impl SeenCalls {
     /// Records the calls in `payload`. If one is a repeat, returns the event with an empty text in its place.
     pub(super) fn without_repeats(&mut self, payload: &[u8]) -> Option<Bytes> {
         memmem::find(payload, b"\"functionCall\"")?;
-        let mut response = json::tree::parse_value(payload).ok()?;
+        let mut response: Value = serde_json::from_slice(payload).ok()?;
         let mut is_changed = false;
         for (position, candidate) in (0_u64..).zip(response.get_mut("candidates")?.as_array_mut()?) {
             let index = candidate.get("index").and_then(Value::as_u64).unwrap_or(position);

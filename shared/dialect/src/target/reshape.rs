@@ -90,10 +90,7 @@ impl UpstreamApi {
             let split = SseSplitter::new(stream.len().saturating_add(2)).push(&terminated, each, drop);
             split.map_err(|_too_long| BadResponseError::Malformed)?;
         } else {
-            let mut items = Vec::new();
-            json::utf8(stream)
-                .and_then(|array| json::for_each_element(array, |item| items.push(item)))
-                .ok_or(BadResponseError::Malformed)?;
+            let items = json::elements(stream).ok_or(BadResponseError::Malformed)?;
             fault = items.iter().try_for_each(|item| read(None, item.as_bytes()));
         }
         fault.and_then(|()| reader.close(&mut events))?;

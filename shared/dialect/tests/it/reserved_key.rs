@@ -1,8 +1,9 @@
-//! `serde_json` gives one key a meaning of its own. In a tool's arguments, which a client can dictate to the model, it
-//! must be read and counted like any other key.
+//! With its feature `raw_value`, `serde_json` expands the JSON in a string under one reserved key. A provider would then
+//! get fields that no check has seen. These tests fail if a dependency enables that feature.
 
 use bytes::Bytes;
 use dialect::openai::chat::OpenaiResponseDefaults;
+use dialect::openai::realtime::RealtimeSession;
 use dialect::{ApiAdapter, ClientApi, UpstreamApi, estimated};
 
 /// The reserved key, and an ordinary one of the same length.
@@ -29,9 +30,20 @@ fn text(bytes: Option<Bytes>) -> String {
 }
 
 #[test]
+fn a_realtime_request_is_sent_as_it_was_checked() {
+    assert_ordinary(r#"{"type":"response.create","response":ARGUMENTS}"#, |event| {
+        let mut session = RealtimeSession::new(0, None);
+        drop(session.on_client_event(Bytes::copy_from_slice(event)));
+        text(session.next_request())
+    });
+}
+
+#[test]
 fn a_response_is_converted() {
     for (api, response) in [(UpstreamApi::Anthropic, ANTHROPIC), (UpstreamApi::Gemini, GEMINI)] {
-        assert_ordinary(response, |body| text(api.response_to_stream(body, true)));
+        for response in [response.to_owned(), response.replace("ARGUMENTS", r#"{"a":ARGUMENTS}"#)] {
+            assert_ordinary(&response, |body| text(api.response_to_stream(body, true)));
+        }
     }
 }
 
@@ -49,6 +61,8 @@ fn a_response_is_adapted() {
 fn a_stream_is_merged() {
     for stream in [format!("data: {GEMINI}\n\n"), format!("[{GEMINI}]")] {
         assert_ordinary(&stream, |body| text(UpstreamApi::Gemini.stream_to_response(body).ok()));
+        let followed = stream.replace("ARGUMENTS", "{}") + r#"data: {"error":{"code":500}}"# + "\n\n";
+        assert!(UpstreamApi::Gemini.stream_to_response(followed.as_bytes()).is_err());
     }
 }
 

@@ -2,7 +2,6 @@
 
 use fuzzing::json::{long_requests, texts};
 use proptest::prelude::*;
-use serde_json::value::RawValue;
 
 use super::*;
 use crate::{Cursor, for_each_string};
@@ -14,8 +13,8 @@ fn assert_agrees_with_other_readers(body: &[u8]) {
     let json = IndexedJson::from(body.to_vec());
     let shown = body.escape_ascii();
     let is_within_limits = shape::check(body, ShapeCheck::Size).is_ok();
-    let expected = serde_json::from_slice::<&RawValue>(body).ok().filter(|_value| is_within_limits);
-    assert_eq!(json.root().map(Value::raw), expected.map(RawValue::get), "{shown}");
+    let expected = fuzzing::json::valid_text(body).filter(|_value| is_within_limits);
+    assert_eq!(json.root().map(Value::raw), expected, "{shown}");
     let first = Cursor::new(body).skip_value().filter(|_span| str::from_utf8(body).is_ok());
     assert_eq!(json.first_value().map(Value::span), first, "{shown}");
     for mode in [ShapeCheck::Size, ShapeCheck::UniqueKeys] {

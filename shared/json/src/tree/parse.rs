@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Number, Value};
+use serde_json::Number;
 
 use super::{Json, Member, Object, compact};
 use crate::string::{after_string, long_plain_len, plain_len};
@@ -24,12 +24,6 @@ pub struct NotJsonError;
 /// Parses a JSON text.
 pub fn parse(bytes: &[u8]) -> Result<Json<'_>, NotJsonError> {
     crate::utf8(bytes).and_then(|text| Parser::new(text).whole(|parser| parser.value(""))).ok_or(NotJsonError)
-}
-
-/// Parses a JSON text in which a client or a model chooses keys, such as a tool's arguments. `serde_json`'s own parser
-/// replaces or refuses an object that begins with the key which it reserves for raw values.
-pub fn parse_value(bytes: &[u8]) -> Result<Value, NotJsonError> {
-    parse(bytes).map(Value::from)
 }
 
 /// Parses a JSON text in order to write it again; `None` unless it is an object.

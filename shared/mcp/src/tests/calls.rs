@@ -122,7 +122,7 @@ fn argument_headers_must_agree_with_the_body() {
 
     assert!(fixture.decide(&region.clone().header("mcp-param-region", "eu")).is_ok());
     assert!(fixture.decide(&size.header("mcp-param-size", "2")).is_ok());
-    // serde_json refuses to skip an object with this key.
+    // With its feature `raw_value`, serde_json refuses to skip an object with this key.
     let reserved = call(json!({"region": "eu", "other": {"$serde_json::private::RawValue": "1"}}));
     assert!(fixture.decide(&reserved.clone().header("mcp-param-region", "eu")).is_ok());
     assert_eq!(fixture.error(&reserved), (400, -32020));

@@ -3,7 +3,6 @@
 use base::WallMs;
 use fuzzing::frozen::FrozenOutputs;
 use rules::{Facts, MapVariable, Value, Variable};
-use serde_json::value::RawValue;
 
 use super::{compile, rule};
 
@@ -45,7 +44,7 @@ fn conditions_on_a_body_have_their_frozen_verdicts() {
         let rules = compile(vec![rule(name, condition)]);
         outputs.record(name, BODY, |body| {
             // Rules see only bodies that were parsed.
-            if serde_json::from_slice::<&RawValue>(body).is_err() {
+            if fuzzing::json::valid_text(body).is_none() {
                 return String::new();
             }
             let mut verdict = None;

@@ -2,7 +2,6 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tensors::elements;
 use wire::catalog::policy::inference::{OutputBinding, OutputFormat, TensorMapping};
@@ -52,7 +51,7 @@ fn to_json(tensor: &InferTensor, format: OutputFormat) -> Option<String> {
         }
         OutputFormat::Scalar | OutputFormat::Json | OutputFormat::Base64 if count != 1 => None,
         OutputFormat::Scalar => word(all.next()??),
-        OutputFormat::Json => Some(serde_json::from_slice::<&RawValue>(all.next()??).ok()?.get().to_owned()),
+        OutputFormat::Json => json::whole_value(all.next()??).map(str::to_owned),
         OutputFormat::Base64 => Some(json!(STANDARD.encode(all.next()??)).to_string()),
     }
 }

@@ -1,6 +1,5 @@
 //! The bytes, losses and error texts that release 0.2 gives for the fixtures and their mutations.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use base::Tokens;
@@ -13,7 +12,6 @@ use dialect::openai::{DisabledFeatures, RequestPatch, scan_call, with_model};
 use dialect::{ClientApi, DestinationModel, PassthroughRequest, UpstreamApi, UrlParams, apply_overrides};
 use fuzzing::frozen::FrozenOutputs;
 use json::IndexedJson;
-use serde_json::value::RawValue;
 use wire::catalog::{Dialect, Model, Operation, RequestOverrides};
 
 use super::{Target, mutated};
@@ -91,11 +89,11 @@ fn requests_and_responses_have_their_frozen_outputs() {
 
 /// Takes the request from a fixture that also has its result, and completes a sample that has only a history.
 fn request(sample: &str) -> String {
-    let members: BTreeMap<&str, &RawValue> = serde_json::from_str(sample).unwrap();
-    if members.contains_key("messages") && !members.contains_key("model") {
+    let member = |name| json::member(sample, name);
+    if member("messages").is_some() && member("model").is_none() {
         return sample.replacen('{', r#"{"model":"m","max_tokens":9000,"#, 1);
     }
-    members.get("asked").map_or(sample, |request| request.get()).to_owned()
+    member("asked").unwrap_or(sample).to_owned()
 }
 
 fn convert(client: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
@@ -142,7 +140,7 @@ fn scan(api: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
 
 fn fit(client: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
     // Fitting in place requires valid JSON.
-    if serde_json::from_slice::<&RawValue>(body).is_err() {
+    if fuzzing::json::valid_text(body).is_none() {
         return String::new();
     }
     let (Target { dialect, traits }, _api) = target(client);
