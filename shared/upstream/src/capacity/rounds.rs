@@ -118,6 +118,9 @@ impl RoundController {
         // Calls above the limit are left from a higher one. If their clients leave, one short wait does not show that all ran.
         let running = round.running(round.min_wait).min(limit);
         let target = f64::from(with_headroom(running, round.calls / round.total));
+        // The first round mixes the backlog's number of calls with the short waits after it, which overstates those that ran.
+        let is_mixed = purpose == RoundPurpose::ConfirmQueue && round.calls > limit;
+        let target = if is_mixed { target.min(limit) } else { target };
         if round.calls < limit * REACHED_SHARE && (target >= round.calls || round.calls <= self.floor) {
             self.last = None;
             return None;

@@ -133,6 +133,21 @@ fn a_backlog_whose_clients_leave_is_no_gain_in_throughput() {
     }
 }
 
+/// The server has 4 slots. Half of the first round's calls started while its backlog was still there.
+#[test]
+fn the_end_of_the_first_backlog_does_not_raise_the_limit() {
+    let sample = |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(6), Tokens(5));
+    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
+    let unloaded_pace = sample(1, 1_000).response / sample(1, 1_000).work;
+    let recent = sample::TimingSummary::of(&[sample(15, 4_500)].into(), [unloaded_pace, 0.0]);
+    let onset = onset::Onset { limit: 7, unloaded_pace, recent };
+    let mut rounds = RoundController::after_onset(&onset, false, at(0));
+    for (calls, ms) in [(14, 4_000), (7, 1_400), (14, 3_500), (7, 2_100)].repeat(2) {
+        rounds.add(sample(calls, ms), at(5));
+    }
+    assert_eq!(rounds.next_limit(7, 2.0, at(8)), Some(7));
+}
+
 /// The server has 4 slots, and this edge sends half of a burst. Its first call counts two others, but waits behind four.
 #[test]
 fn a_call_that_counted_too_few_others_does_not_raise_the_limit() {
