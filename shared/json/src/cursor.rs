@@ -138,16 +138,25 @@ pub fn for_each_element<'a>(text: &'a str, mut visit: impl FnMut(&'a str)) -> Op
     Cursor::new(text.as_bytes()).elements(|cursor| text.get(cursor.skip_value()?).map(&mut visit))
 }
 
-/// The text of a member, unless it is null; the last one if its key is repeated. `None` unless `text` starts with a valid object.
+/// The text of a member, unless it is null; the last one if its key is repeated. `None` unless `json` starts with a valid
+/// object. Only that member must be UTF-8.
 #[must_use]
-pub fn member<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+pub fn member<'a>(json: &'a [u8], name: &str) -> Option<&'a str> {
+    crate::utf8(member_bytes(json, name)?)
+}
+
+/// As [`member`], for one that need not be UTF-8.
+#[must_use]
+pub fn member_bytes<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let mut found = None;
-    for_each_member(text, |key, value| {
-        if decode(key).is_some_and(|key| key == name) {
+    Cursor::new(json).members(|cursor, key| {
+        let value = json.get(cursor.skip_value()?)?;
+        if crate::utf8(json.get(key)?).and_then(decode).is_some_and(|key| key == name) {
             found = Some(value);
         }
+        Some(())
     })?;
-    found.filter(|value| *value != "null")
+    found.filter(|value| *value != b"null")
 }
 
 /// The text of each element. `None` unless `json` is one array.

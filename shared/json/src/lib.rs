@@ -27,7 +27,7 @@ pub mod string;
 mod string_paths;
 pub mod tree;
 
-pub use cursor::{Cursor, elements, for_each_element, for_each_member, member, whole_value};
+pub use cursor::{Cursor, elements, for_each_element, for_each_member, member, member_bytes, whole_value};
 pub use edits::{Edits, span, spliced};
 pub use indexed::IndexedJson;
 pub use raw_object::{RawObject, array};

@@ -193,7 +193,7 @@ mod tests {
                 let values = serde_json::from_str::<serde_json::Value>(&text).ok();
                 for (name, value) in object.iter().flat_map(RawObject::iter) {
                     prop_assert_eq!(fuzzing::json::valid_text(value).map(str::as_bytes), Some(value));
-                    prop_assert_eq!(crate::member(&text, name).unwrap_or("null").as_bytes(), value);
+                    prop_assert_eq!(crate::member(text.as_bytes(), name).unwrap_or("null").as_bytes(), value);
                     prop_assert!(values.as_ref().is_none_or(|all| serde_json::from_slice(value).ok().as_ref() == all.get(name)));
                 }
             }

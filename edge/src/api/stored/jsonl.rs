@@ -43,7 +43,7 @@ pub(super) struct BatchLine {
 impl BatchLine {
     fn parse(json: &str) -> serde_json::Result<Self> {
         let line = serde_json::from_str(json)?;
-        Ok(Self { body: json::member(json, "body").unwrap_or_default().to_owned(), ..line })
+        Ok(Self { body: json::member(json.as_bytes(), "body").unwrap_or_default().to_owned(), ..line })
     }
 }
 

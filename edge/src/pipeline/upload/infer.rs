@@ -112,7 +112,7 @@ impl InferUpload {
             let hint = "send an object with `model`, `data` in base64 and `parameters`, or other bytes as application/octet-stream";
             ConversionError::new("", format!("The JSON body is invalid at {place}; {hint}."))
         })?;
-        let text_of = |name| json::utf8(json).and_then(|json| json::member(json, name)).unwrap_or_default();
+        let text_of = |name| json::member(json, name).unwrap_or_default();
         let parse = |IgnoredAny| {
             let within = Some(text_of("parameters")).filter(|json| json.len() <= MAX_PARAMETER_BYTES);
             let hint = "must be an object of at most 1 MiB; send larger input as bytes";

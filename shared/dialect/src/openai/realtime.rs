@@ -134,11 +134,10 @@ impl RealtimeSession {
         let RealtimeEvent { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
         let response = response.unwrap_or_default();
         let item = item_id.unwrap_or_default();
-        let report = match (response.usage, usage) {
-            (Some(IgnoredAny), _) => json::member(json::member(json::utf8(event)?, "response")?, "usage"),
-            (None, Some(IgnoredAny)) => json::member(json::utf8(event)?, "usage"),
-            (None, None) => None,
-        };
+        let of_response = response
+            .usage
+            .and_then(|IgnoredAny| json::member(json::member_bytes(event, "response")?, "usage"));
+        let report = of_response.or_else(|| usage.and_then(|IgnoredAny| json::member(event, "usage")));
         let usage = report.and_then(|raw| results::usage(raw, self.tokens_per_s));
         let mut metered = MeteredServerEvent {
             event: event.clone(),

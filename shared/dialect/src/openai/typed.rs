@@ -40,7 +40,7 @@ impl TypedEventMeter {
         match serde_json::from_slice::<TypedEvent>(&payload) {
             Ok(TypedEvent { r#type, error: None, usage }) if r#type != "error" => {
                 (self.started, self.done) = (true, FINAL_EVENT_TYPES.contains(&r#type.as_str()));
-                let report = usage.and_then(|IgnoredAny| json::member(json::utf8(&payload)?, "usage"));
+                let report = usage.and_then(|IgnoredAny| json::member(&payload, "usage"));
                 self.usage = report.and_then(|raw| results::usage(raw, self.tokens_per_s)).or(self.usage);
             }
             Ok(_error) => {
@@ -62,4 +62,16 @@ impl TypedEventMeter {
 pub(crate) fn is_final_event(event: &[u8]) -> bool {
     let mut meter = TypedEventMeter::default();
     meter.inspect(event) == EventAction::Keep && meter.done
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_is_read_beside_text_that_is_not_utf8() {
+        let mut meter = TypedEventMeter::default();
+        meter.inspect(b"data: {\"type\":\"transcript.text.done\",\"text\":\"caf\xC3\",\"usage\":{\"input_tokens\":9}}\n\n");
+        assert_eq!(meter.usage.map(|usage| usage.input.0), Some(9));
+    }
 }

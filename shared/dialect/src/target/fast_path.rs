@@ -97,7 +97,7 @@ impl TextFastPath {
     }
 }
 
-fn usage_report(event: &str) -> Option<&str> {
+fn usage_report(event: &[u8]) -> Option<&str> {
     json::member(event, "usageMetadata").or_else(|| json::member(event, "usage_metadata"))
 }
 
@@ -116,7 +116,7 @@ fn parse_text_event(api: UpstreamApi, started: u128, payload: &str) -> Option<(T
                 && reason.is_none()
                 && grounding.is_none()
                 && started.checked_shr(index)? & 1 == 1)
-                .then(|| (text, usage.and_then(|IgnoredAny| usage_report(payload))))
+                .then(|| (text, usage.and_then(|IgnoredAny| usage_report(payload.as_bytes()))))
         }
     }
 }

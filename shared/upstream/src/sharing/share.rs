@@ -43,7 +43,7 @@ pub(super) struct Share {
     is_reported: bool,
     is_scarce: bool,
     has_offer: bool,
-    /// Whether an interactive call was kept in the queue since the last offer.
+    /// Whether an interactive call found the queue waiting since the last offer.
     has_interactive: bool,
     refuses_until: Mono,
     paused_until: Mono,

@@ -89,7 +89,7 @@ fn requests_and_responses_have_their_frozen_outputs() {
 
 /// Takes the request from a fixture that also has its result, and completes a sample that has only a history.
 fn request(sample: &str) -> String {
-    let member = |name| json::member(sample, name);
+    let member = |name| json::member(sample.as_bytes(), name);
     if member("messages").is_some() && member("model").is_none() {
         return sample.replacen('{', r#"{"model":"m","max_tokens":9000,"#, 1);
     }
