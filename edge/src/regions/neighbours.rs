@@ -63,13 +63,13 @@ impl RegionSteering {
             report.prefixes.iter().for_each(|note| prefixes.apply(note, now));
             if is_sibling {
                 for signal in &report.signals {
-                    if let LoadSignal::Limit(limit) = signal {
-                        prefixes.adopt_limit(limit.0, now);
+                    match *signal {
+                        LoadSignal::InFlight { replica, .. } => changed.push(replica),
+                        LoadSignal::Limit(limit) => prefixes.adopt_limit(limit.0, now),
+                        LoadSignal::Timing(timing) => prefixes.add_remote_timing(timing.0, now),
+                        LoadSignal::Load(..) | LoadSignal::Speed(_) | LoadSignal::Impairments(_) => {}
                     }
                 }
-                changed.extend(report.signals.iter().filter_map(|signal| {
-                    if let LoadSignal::InFlight { replica, .. } = signal { Some(*replica) } else { None }
-                }));
             }
             if report.sequence >= newest {
                 newest = report.sequence;
@@ -104,7 +104,10 @@ impl Neighbour {
                     self.in_flight.insert(replica, (calls, Duration::from_micros(prefill_us.into()), now));
                 }
                 LoadSignal::Impairments(theirs) if is_sibling => self.impairments = Some((theirs.0, now)),
-                LoadSignal::InFlight { .. } | LoadSignal::Impairments(_) | LoadSignal::Limit(_) => {}
+                LoadSignal::InFlight { .. }
+                | LoadSignal::Impairments(_)
+                | LoadSignal::Limit(_)
+                | LoadSignal::Timing(_) => {}
                 LoadSignal::Speed(base::Only((pool, speed))) => self.speeds.extend([(pool, (speed, now))]),
             }
         }

@@ -108,7 +108,7 @@ fn idle_value(signal: LoadSignal) -> Option<(Subject, LoadSignal)> {
             (calls == 0).then_some((Subject::Replica(replica), signal))
         }
         LoadSignal::Impairments(_) => Some((Subject::Edge, signal)),
-        LoadSignal::Speed(_) | LoadSignal::Limit(_) => None,
+        LoadSignal::Speed(_) | LoadSignal::Limit(_) | LoadSignal::Timing(_) => None,
     }
 }
 

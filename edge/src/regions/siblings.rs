@@ -1,12 +1,12 @@
 //! Tells the other edges of this region at once where this one sends prompts and calls, so that they schedule as one.
 //!
 //! The datagrams are not retransmitted. A conversation's next turn repeats its prefixes, and the periodic load report
-//! repeats the calls in flight.
+//! repeats the calls in flight. Response times are samples, so some may be lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::Role;
+use base::{Feature, Only, Role};
 use wire::prompt::PrefixNote;
 use wire::regions::{LoadDatagram, LoadSignal};
 
@@ -26,6 +26,10 @@ pub(super) async fn send_changes(edge: &LocalEdge, regions: &RegionSteering, seq
         let update = edge.egress.prefixes().take_changes(edge.host.now());
         let nodes = edge.snapshots.nodes();
         let mut datagrams = pack(&in_flight_signals(update.in_flight), update.notes, sequence);
+        if edge.host.formats().supports(Feature::LearnedLimits) {
+            let timings: Vec<_> = update.timings.into_iter().map(Only).map(LoadSignal::Timing).collect();
+            datagrams.extend(pack(&timings, Vec::new(), sequence));
+        }
         let siblings = nodes.iter().filter(|node| node.role == Role::Edge && node.region == edge.region);
         let mut pause = Duration::ZERO;
         for (node, link) in siblings.filter_map(|node| Some((node, edge.mesh.live(&node.name)?))) {

@@ -138,7 +138,7 @@ features! {
     IdleReports = 4,
     /// Machines join with one token, and the leader chooses the voters among them.
     Machines = 4,
-    /// The edges of a region tell each other the concurrency limits that they learn.
+    /// The edges of a region tell each other the concurrency limits that they learn, and the response times behind them.
     LearnedLimits = 4,
     /// Inference engines get a cache salt and the gateway's priority, and the operation `extension` exists.
     Engines = 4,

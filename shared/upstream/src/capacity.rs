@@ -2,7 +2,7 @@
 //!
 //! There is no limit until the server has shown a queue. Its gauges decide if it has them (`reports`), and otherwise the
 //! response times (`onset`, then `rounds`). A server that refuses its excess also bounds the limit by that (`refusals`).
-//! Calls are counted for all edges of the region, and each edge adopts the limit that was set last.
+//! Calls and response times are those of all edges of the region, and each edge adopts the limit that was set last.
 
 mod onset;
 mod refusals;
@@ -95,15 +95,25 @@ impl CapacityEstimator {
 
     /// Records a call that has succeeded.
     pub(crate) fn on_success(&mut self, sample: TimingSample, now: Mono) {
-        self.call_s += (sample.total - self.call_s) / if self.call_s > 0.0 { 16.0 } else { 1.0 };
         if let Some(limit) = self.refusals.on_success(sample.calls, in_force(self.refusal_limit, now)) {
             self.refusal_limit = Some(DatedLimit::own(limit, now + REFUSAL_LIMIT_TTL));
         }
-        if let Some(onset) = self.onsets.get_mut(usize::from(sample.is_stream)) {
-            onset.add(sample);
-        }
-        self.rounds.add(sample, now);
+        self.add_timing(sample, now);
         self.review_timing(sample.is_stream, now);
+    }
+
+    /// Records a call of another edge that has succeeded.
+    pub(crate) fn on_remote_success(&mut self, sample: TimingSample, now: Mono) {
+        self.add_timing(sample, now);
+        // All edges hear of it at once. If each then set a limit, they could adopt each other's, and none would adjust it.
+        if in_force(self.queue_limit.filter(|limit| limit.is_own), now).is_some() {
+            self.review_timing(sample.is_stream, now);
+        }
+    }
+
+    /// Whether response times decide on the limit, because the server gives no gauges.
+    pub(crate) fn uses_timing(&self, now: Mono) -> bool {
+        !self.reports.is_current(now)
     }
 
     /// Records a call whose client left, after it had waited this long for the response to start.
@@ -155,11 +165,19 @@ impl CapacityEstimator {
         }
     }
 
+    fn add_timing(&mut self, sample: TimingSample, now: Mono) {
+        self.call_s += (sample.total - self.call_s) / if self.call_s > 0.0 { 16.0 } else { 1.0 };
+        if let Some(onset) = self.onsets.get_mut(usize::from(sample.is_stream)) {
+            onset.add(sample);
+        }
+        self.rounds.add(sample, now);
+    }
+
     fn review_timing(&mut self, is_stream: bool, now: Mono) {
         let patience = TAKEOVER.0.max(Duration::from_secs(rounded(self.call_s * TAKEOVER.1).into()));
         let is_adjusted_elsewhere =
             |limit: DatedLimit| !limit.is_own && limit.expires + patience > now + QUEUE_LIMIT_TTL;
-        if self.reports.is_current(now) || self.queue_limit.is_some_and(is_adjusted_elsewhere) {
+        if !self.uses_timing(now) || self.queue_limit.is_some_and(is_adjusted_elsewhere) {
             return;
         }
         if let Some(limit) = in_force(self.queue_limit, now) {

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use datagram::{LearnedLimit, LimitSource, LoadDatagram, LoadSignal, replica_key};
+pub use datagram::{CallTiming, LearnedLimit, LimitSource, LoadDatagram, LoadSignal, replica_key};
 pub use fleet::{
     AllocationMode, Fleet, FleetModel, GpuAllocation, GpuNode, PlacedReplica, ReplicaStage, gpus_for,
 };

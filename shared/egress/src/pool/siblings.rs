@@ -1,5 +1,5 @@
 //! The node's prefix index, and the changes that the other edges of its region should learn at once: where prompts were
-//! sent, and the calls and the prefill that wait at each replica.
+//! sent, the calls and the prefill that wait at each replica, and how long its calls took.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +12,14 @@ use tokio::sync::Notify;
 use upstream::{AffinityId, PrefixIndex, PrefixMatches, ReplicaBalancer, ReplicaTicket};
 use wire::catalog::SpeedProfile;
 use wire::prompt::{PrefixNote, PromptChain};
-use wire::regions::{LearnedLimit, replica_key};
+use wire::regions::{CallTiming, LearnedLimit, LoadDatagram, replica_key};
 
 use super::{Egress, Groups};
 
 /// Further notes are dropped until these are taken.
 const MAX_UNSENT_NOTES: usize = 256;
+/// Likewise for response times: one datagram's worth.
+const MAX_UNSENT_TIMINGS: usize = LoadDatagram::MAX_SIGNALS;
 /// A shorter call is over before other edges could act on it.
 const MIN_ANNOUNCED_CALL: Duration = Duration::from_millis(40);
 
@@ -49,6 +51,7 @@ struct BalancedReplica {
 struct UnsentChanges {
     notes: Vec<PrefixNote>,
     replicas: BTreeSet<u64>,
+    timings: Vec<(u64, CallTiming)>,
 }
 
 /// The changes since the last [`SharedPrefixes::take_changes`].
@@ -57,6 +60,8 @@ pub struct SiblingUpdate {
     pub notes: Vec<PrefixNote>,
     /// This node's calls and prefill backlog, by [`replica_key`].
     pub in_flight: BTreeMap<u64, (u32, Duration)>,
+    /// The response times of this node's calls, by [`replica_key`].
+    pub timings: Vec<(u64, CallTiming)>,
 }
 
 impl SharedPrefixes {
@@ -99,6 +104,13 @@ impl SharedPrefixes {
         }
     }
 
+    /// Learns from the response times of another edge's call.
+    pub fn add_remote_timing(&self, (replica, timing): (u64, CallTiming), now: Mono) {
+        if let Some(BalancedReplica { balancer, index, .. }) = self.replica(replica) {
+            balancer.lock().add_remote_timing(index, timing, now);
+        }
+    }
+
     /// Starts or stops collecting changes.
     pub fn set_has_siblings(&self, has_siblings: bool) {
         self.0.has_siblings.store(has_siblings, Ordering::Relaxed);
@@ -117,7 +129,7 @@ impl SharedPrefixes {
             let BalancedReplica { balancer, index, .. } = self.replica(replica)?;
             Some((replica, balancer.lock().in_flight(now).nth(index)?))
         });
-        SiblingUpdate { notes: unsent.notes, in_flight: in_flight.collect() }
+        SiblingUpdate { notes: unsent.notes, in_flight: in_flight.collect(), timings: unsent.timings }
     }
 
     /// Notes that a call starts, responds or ends. The caller holds the balancer's lock until it has.
@@ -128,6 +140,19 @@ impl SharedPrefixes {
             && self.0.replicas.lock().get(&replica).is_some_and(|known| known.is_announced)
         {
             self.announce(|unsent| unsent.replicas.extend([replica]));
+        }
+    }
+
+    /// Notes the response times of a call at a replica whose limit is learned from them.
+    pub(super) fn share_timing(&self, ticket: &ReplicaTicket, timing: CallTiming) {
+        let AffinityId(replica) = ticket.id();
+        // The usual duration decides. If the call's own did, other edges would hear only of the slow ones.
+        if !ticket.is_shorter_than(MIN_ANNOUNCED_CALL) {
+            self.announce(|unsent| {
+                if unsent.timings.len() < MAX_UNSENT_TIMINGS {
+                    unsent.timings.push((replica, timing));
+                }
+            });
         }
     }
 

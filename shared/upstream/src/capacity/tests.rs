@@ -164,6 +164,25 @@ fn a_call_that_counted_too_few_others_does_not_raise_the_limit() {
     }
 }
 
+/// The server has 4 slots, and other edges send most of a burst.
+#[test]
+fn an_edge_learns_from_other_edges_calls_but_sets_a_first_limit_only_after_its_own() {
+    let sample = |calls: u32| {
+        TimingSample::new(calls, None, Duration::from_secs(calls.div_ceil(4).into()), Tokens(6), Tokens(5))
+    };
+    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
+    let mut capacity = CapacityEstimator::default();
+    (1..=18).for_each(|calls| capacity.on_remote_success(sample(calls), at(5)));
+    assert_eq!(capacity.limit(at(5)), None);
+    capacity.on_success(sample(19), at(5));
+    assert!(matches!(capacity.limit(at(5)), Some(5..=7)), "{:?}", capacity.limit(at(5)));
+
+    // The server gets more slots. The edge that set the limit raises it without a call of its own.
+    let prompt = TimingSample::new(7, None, Duration::from_secs(1), Tokens(6), Tokens(5));
+    (10..30).for_each(|second| capacity.on_remote_success(prompt, at(second)));
+    assert_eq!(capacity.limit(at(30)), Some(14));
+}
+
 #[test]
 fn a_server_that_refuses_everything_is_soon_not_busy() {
     let mut capacity = CapacityEstimator::default();

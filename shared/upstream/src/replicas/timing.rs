@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base::{Mono, Tokens, Usage};
 use wire::catalog::SpeedProfile;
+use wire::regions::CallTiming;
 
 use super::{ReplicaBalancer, ReplicaState, ReplicaTicket};
 use crate::ModelSpeed;
@@ -22,24 +23,49 @@ const LATE: Duration = Duration::from_millis(100);
 const EXPLAINED_SLOWDOWN: f64 = 1.25;
 
 impl ReplicaBalancer {
-    /// Learns from a client's call that has just succeeded, unless it has already.
-    pub fn learn(&mut self, ticket: &mut ReplicaTicket, usage: Option<&Usage>, now: Mono) {
-        if let Some(member) = self.members.get_mut(ticket.replica)
-            && !std::mem::replace(&mut ticket.is_learned, true)
-        {
-            member.last_end = now;
-            let sample = TimingSample::new(
-                ticket.calls_ahead.saturating_add(1),
-                ticket.sample.first_token,
-                now.since(ticket.started),
-                usage.map_or(ticket.sample.input, |usage| {
-                    Tokens(usage.input.0.saturating_sub(usage.cached_input.0))
-                }),
-                usage.map_or(Tokens(0), |usage| usage.output),
-            );
-            member.capacity.on_success(sample, now);
-            let call = member.without_slot_wait(ticket, now);
-            member.estimate.observe_call(&mut self.estimate, call, usage, now);
+    /// Learns from a client's call that has just succeeded, unless it has already. Returns its response times for the
+    /// region's other edges, unless the server's metrics decide on its limit.
+    pub fn learn(
+        &mut self,
+        ticket: &mut ReplicaTicket,
+        usage: Option<&Usage>,
+        now: Mono,
+    ) -> Option<CallTiming> {
+        let member = self.members.get_mut(ticket.replica)?;
+        if std::mem::replace(&mut ticket.is_learned, true) {
+            return None;
+        }
+        member.last_end = now;
+        let calls = ticket.calls_ahead.saturating_add(1);
+        let (first_token, total) = (ticket.sample.first_token, now.since(ticket.started));
+        let (uncached, output) = usage.map_or((ticket.sample.input, Tokens(0)), |usage| {
+            (Tokens(usage.input.0.saturating_sub(usage.cached_input.0)), usage.output)
+        });
+        member.capacity.on_success(TimingSample::new(calls, first_token, total, uncached, output), now);
+        let call = member.without_slot_wait(ticket, now);
+        member.estimate.observe_call(&mut self.estimate, call, usage, now);
+        let ms = |time: Duration| rounded(time.as_secs_f64() * 1e3);
+        member.capacity.uses_timing(now).then(|| CallTiming {
+            calls,
+            first_token_ms: first_token.map(ms),
+            total_ms: ms(total),
+            uncached_tokens: uncached.0.try_into().unwrap_or(u32::MAX),
+            output_tokens: output.0.try_into().unwrap_or(u32::MAX),
+        })
+    }
+
+    /// Learns a replica's limit from a call of another edge.
+    pub fn add_remote_timing(&mut self, replica: usize, timing: CallTiming, now: Mono) {
+        let duration = |ms: u32| Duration::from_millis(ms.into());
+        let sample = TimingSample::new(
+            timing.calls,
+            timing.first_token_ms.map(duration),
+            duration(timing.total_ms),
+            Tokens(timing.uncached_tokens.into()),
+            Tokens(timing.output_tokens.into()),
+        );
+        if let Some(member) = self.members.get_mut(replica) {
+            member.capacity.on_remote_success(sample, now);
         }
     }
 

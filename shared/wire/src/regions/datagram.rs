@@ -44,6 +44,20 @@ pub enum LoadSignal {
     Impairments(base::Only<3, u8>),
     /// Sent within the region, in datagrams without other signals: a limit that this edge has set, by [`replica_key`].
     Limit(base::Only<4, (u64, LearnedLimit)>),
+    /// Sent within the region, in datagrams without other signals: a call that has succeeded, by [`replica_key`].
+    Timing(base::Only<4, (u64, CallTiming)>),
+}
+
+/// The response times of one call at a replica, from which its limit is learned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallTiming {
+    /// The calls of all edges when this one started, including it.
+    pub calls: u32,
+    /// `None` unless the response was a stream.
+    pub first_token_ms: Option<u32>,
+    pub total_ms: u32,
+    pub uncached_tokens: u32,
+    pub output_tokens: u32,
 }
 
 /// A learned concurrency limit of a replica.
@@ -90,17 +104,23 @@ mod tests {
             calls: most,
             waits_ms: [most; 4],
         };
-        let signals = vec![LoadSignal::Load(PoolId(u16::MAX), load); LoadDatagram::MAX_SIGNALS];
-        assert!(
-            crate::codec::encode(&LoadDatagram {
+        let timing = CallTiming {
+            calls: most,
+            first_token_ms: Some(most),
+            total_ms: most,
+            uncached_tokens: most,
+            output_tokens: most,
+        };
+        for signal in
+            [LoadSignal::Load(PoolId(u16::MAX), load), LoadSignal::Timing(base::Only((u64::MAX, timing)))]
+        {
+            let datagram = LoadDatagram {
                 sequence: u64::MAX,
                 receives_nothing: true,
-                signals,
-                prefixes: Vec::new().into()
-            })
-            .unwrap()
-            .len()
-                <= 1_100
-        );
+                signals: vec![signal; LoadDatagram::MAX_SIGNALS],
+                prefixes: Vec::new().into(),
+            };
+            assert!(crate::codec::encode_at(&datagram, 4).unwrap().len() <= 1_100);
+        }
     }
 }

@@ -63,14 +63,16 @@ impl InstancePermit {
         };
         let mut replicas = self.instance.balancer().lock();
         let is_given_up = matches!(self.health, HealthSignal::Unknown | HealthSignal::TimedOut);
+        let spec = &self.instance.spec;
+        let is_learned = spec.has_slots() && spec.limits.concurrency.is_none();
         if self.health == HealthSignal::Good {
-            replicas.learn(ticket, usage, now);
+            if let Some(timing) = replicas.learn(ticket, usage, now).filter(|_| is_learned) {
+                self.shared.prefixes.share_timing(ticket, timing);
+            }
         } else if is_given_up {
             let is_stream = self.has_response || self.ticket.as_ref().is_some_and(InstanceTicket::is_stream);
             replicas.record_abandoned(ticket, is_stream, now);
         }
-        let spec = &self.instance.spec;
-        let is_learned = spec.has_slots() && spec.limits.concurrency.is_none();
         let Some(excess) = replicas.excess(ticket, now).filter(|_| is_learned) else { return };
         // The queue's lock comes before the balancer's.
         drop(replicas);
