@@ -115,12 +115,10 @@ impl RoundController {
             return Some(UNLIMITED);
         }
         let limit = f64::from(limit);
-        // Calls above the limit are left from a higher one. If their clients leave, one short wait does not show that all ran.
-        let running = round.running(round.min_wait).min(limit);
+        // A short wait at a low load does not show that the mean load ran at once. Nor does one above the limit: those calls
+        // are left from a higher limit, and the clients ahead of them may have left.
+        let running = round.running(round.min_wait).min(round.max_running).min(limit);
         let target = f64::from(with_headroom(running, round.calls / round.total));
-        // The first round mixes the backlog's number of calls with the short waits after it, which overstates those that ran.
-        let is_mixed = purpose == RoundPurpose::ConfirmQueue && round.calls > limit;
-        let target = if is_mixed { target.min(limit) } else { target };
         if round.calls < limit * REACHED_SHARE && (target >= round.calls || round.calls <= self.floor) {
             self.last = None;
             return None;

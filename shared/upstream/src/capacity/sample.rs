@@ -56,6 +56,8 @@ pub(super) struct TimingSummary {
     pub(super) mean_wait: f64,
     /// The shortest wait. As in controlled delay (RFC 8289), only a wait that every call has is a standing queue.
     pub(super) min_wait: f64,
+    /// The most calls that ran at once, by each call's own load and wait.
+    pub(super) max_running: f64,
     /// Work per second, by Little's law, and its relative standard error.
     pub(super) throughput: f64,
     pub(super) error: f64,
@@ -73,13 +75,15 @@ impl TimingSummary {
         let wait =
             |one: &TimingSample, work: f64| one.response - work * if one.is_stream { stream } else { whole };
         // The expected time of a long call is the least exact, so short calls decide on the minimum.
-        let min_wait = samples.iter().map(|one| wait(one, one.work.min(work))).fold(total, f64::min);
+        let own_wait = |one: &TimingSample| wait(one, one.work.min(work)).max(0.0);
+        let running = |one: &TimingSample| f64::from(one.calls) * (1.0 - own_wait(one) / total);
         Self {
             calls,
             pace: mean(&|one| one.response) / work,
             total,
             mean_wait: mean(&|one| wait(one, one.work)).max(0.0),
-            min_wait: min_wait.max(0.0),
+            min_wait: samples.iter().map(own_wait).fold(total, f64::min),
+            max_running: samples.iter().map(running).fold(1.0, f64::max),
             throughput: calls / total_pace,
             error: (mean(&|one| (one.total - total_pace * one.total_work).powi(2)) / count).sqrt() / total,
         }

@@ -148,6 +148,18 @@ fn the_end_of_the_first_backlog_does_not_raise_the_limit() {
     assert_eq!(rounds.next_limit(7, 2.0, at(8)), Some(7));
 }
 
+/// The server has 4 slots. The excess goes elsewhere, so the load sometimes falls to them.
+#[test]
+fn a_prompt_call_at_a_low_load_does_not_raise_the_limit() {
+    let sample = |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(6), Tokens(5));
+    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
+    let unloaded = sample(4, 1_000);
+    let mut rounds = RoundController::new([unloaded.response / unloaded.work, 0.0], at(0));
+    rounds.add(unloaded, at(5));
+    (0..7).for_each(|_call| rounds.add(sample(7, 1_750), at(5)));
+    assert_eq!(rounds.next_limit(7, 2.0, at(8)), Some(5));
+}
+
 /// The server has 4 slots, and this edge sends half of a burst. Its first call counts two others, but waits behind four.
 #[test]
 fn a_call_that_counted_too_few_others_does_not_raise_the_limit() {
