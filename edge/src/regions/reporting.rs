@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::Name;
-use wire::regions::{LoadSignal, PoolId, PoolLoadReport};
+use base::{Name, Only};
+use wire::regions::{LearnedLimit, LimitSource, LoadSignal, PoolId, PoolLoadReport};
 
 const ROUND: Duration = Duration::from_millis(250);
 const EDGES_PER_ROUND: usize = 8;
@@ -22,6 +22,7 @@ const REPEAT_ROUNDS: u64 = 4;
 enum Subject {
     Pool(PoolId),
     Replica(u64),
+    Limit { replica: u64, is_from_refusals: bool },
     Edge,
 }
 
@@ -99,7 +100,7 @@ fn rounds_per_turn(edges: usize) -> u64 {
     (edges.div_ceil(EDGES_PER_ROUND) as u64).clamp(1, MAX_ROUNDS)
 }
 
-/// An idle signal without its sequence number.
+/// An idle signal without its sequence number, or a limit without its remaining time.
 fn idle_value(signal: LoadSignal) -> Option<(Subject, LoadSignal)> {
     match signal {
         LoadSignal::Load(pool, load) => is_idle(&load)
@@ -108,7 +109,11 @@ fn idle_value(signal: LoadSignal) -> Option<(Subject, LoadSignal)> {
             (calls == 0).then_some((Subject::Replica(replica), signal))
         }
         LoadSignal::Impairments(_) => Some((Subject::Edge, signal)),
-        LoadSignal::Speed(_) | LoadSignal::Limit(_) | LoadSignal::Timing(_) => None,
+        LoadSignal::Limit(Only((replica, limit))) => Some((
+            Subject::Limit { replica, is_from_refusals: limit.source == LimitSource::Refusals },
+            LoadSignal::Limit(Only((replica, LearnedLimit { ttl_ms: 0, ..limit }))),
+        )),
+        LoadSignal::Speed(_) | LoadSignal::Timing(_) => None,
     }
 }
 
@@ -154,5 +159,19 @@ mod tests {
         let counts =
             [(2, 0), (2, 0), (2, 1), (2, 0), (0, 0)].map(|(replicas, calls)| active_rounds(replicas, calls));
         assert_eq!(counts, [4, 0, 10, 4, 4]);
+    }
+
+    #[test]
+    fn a_limit_is_reported_for_a_second_after_a_change() {
+        let mut schedule = ReportSchedule::default();
+        let mut active_rounds = |calls| {
+            let is_active = |&round: &u32| {
+                schedule.next_round();
+                let limit = LearnedLimit { calls, ttl_ms: 60_000 - round, source: LimitSource::Refusals };
+                !schedule.active(&[LoadSignal::Limit(Only((1, limit)))]).is_empty()
+            };
+            (0..10).filter(is_active).count()
+        };
+        assert_eq!([6, 6, 7].map(&mut active_rounds), [4, 0, 4]);
     }
 }

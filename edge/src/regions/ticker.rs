@@ -311,9 +311,9 @@ impl RegionTicker {
     ) {
         self.schedule.next_round();
         let keeps_idle = self.edge.host.formats().supports(Feature::IdleReports);
-        let [inside, outside] = [in_flight, loads]
-            .map(|all| (all, if keeps_idle { self.schedule.active(all) } else { all.to_vec() }));
         let limits = self.limit_signals();
+        let [inside, outside, limits] = [in_flight, loads, &limits]
+            .map(|all| (all, if keeps_idle { self.schedule.active(all) } else { all.to_vec() }));
         // One late edge may be the first sign that its whole region is lost.
         let late = edges.iter().filter(|edge| self.regions.neighbours.lock().is_late(&edge.name, now));
         let doubted: BTreeSet<_> = late.map(|edge| &edge.region).collect();
@@ -337,8 +337,10 @@ impl RegionTicker {
             if scope == ReportScope::All {
                 self.send_peer_signals(edge, siblings::pack(&self.own_speeds, Vec::new(), self.ticks));
             }
-            if is_sibling && !signals.is_empty() {
-                self.send_peer_signals(edge, siblings::pack(&limits, Vec::new(), self.ticks));
+            if is_sibling {
+                let (all, changed) = &limits;
+                let limits = if scope == ReportScope::All { *all } else { changed.as_slice() };
+                self.send_peer_signals(edge, siblings::pack(limits, Vec::new(), self.ticks));
             }
         }
     }

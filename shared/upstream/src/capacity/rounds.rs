@@ -119,6 +119,9 @@ impl RoundController {
         // are left from a higher limit, and the clients ahead of them may have left.
         let running = round.running(round.min_wait).min(round.max_running).min(limit);
         let target = f64::from(with_headroom(running, round.calls / round.total));
+        // The first round mixes the backlog's long calls with the short waits after it, which overstates those that ran.
+        let is_mixed = purpose == RoundPurpose::ConfirmQueue && round.calls > limit;
+        let target = if is_mixed { target.min(limit) } else { target };
         if round.calls < limit * REACHED_SHARE && (target >= round.calls || round.calls <= self.floor) {
             self.last = None;
             return None;

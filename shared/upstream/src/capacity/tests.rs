@@ -141,11 +141,14 @@ fn the_end_of_the_first_backlog_does_not_raise_the_limit() {
     let unloaded_pace = sample(1, 1_000).response / sample(1, 1_000).work;
     let recent = sample::TimingSummary::of(&[sample(15, 4_500)].into(), [unloaded_pace, 0.0]);
     let onset = onset::Onset { limit: 7, unloaded_pace, recent };
-    let mut rounds = RoundController::after_onset(&onset, false, at(0));
-    for (calls, ms) in [(14, 4_000), (7, 1_400), (14, 3_500), (7, 2_100)].repeat(2) {
-        rounds.add(sample(calls, ms), at(5));
+    let short = [(14, 4_000), (7, 1_400), (14, 3_500), (7, 2_100)].repeat(2);
+    for round in [short, [(40, 10_000), (7, 1_750)].repeat(4)] {
+        let mut rounds = RoundController::after_onset(&onset, false, at(0));
+        for (calls, ms) in round {
+            rounds.add(sample(calls, ms), at(10));
+        }
+        assert_eq!(rounds.next_limit(7, 2.0, at(13)), Some(7));
     }
-    assert_eq!(rounds.next_limit(7, 2.0, at(8)), Some(7));
 }
 
 /// The server has 4 slots. The excess goes elsewhere, so the load sometimes falls to them.
