@@ -55,8 +55,8 @@ pub(super) struct RoundController {
 enum RoundPurpose {
     #[default]
     Regular,
-    /// Checks that the first limit has shortened the response times, of calls that started under it.
-    ConfirmQueue,
+    /// Checks that the first limit has shortened the response times.
+    ConfirmQueue { limit: u32 },
     /// Checks that the throughput returns with the limit that was given up.
     ConfirmLoss,
 }
@@ -68,7 +68,8 @@ impl RoundController {
 
     pub(super) fn after_onset(onset: &Onset, is_stream: bool, now: Mono) -> Self {
         let paces = if is_stream { [0.0, onset.unloaded_pace] } else { [onset.unloaded_pace, 0.0] };
-        Self { last: Some(onset.recent), purpose: RoundPurpose::ConfirmQueue, ..Self::new(paces, now) }
+        let purpose = RoundPurpose::ConfirmQueue { limit: onset.limit };
+        Self { last: Some(onset.recent), purpose, ..Self::new(paces, now) }
     }
 
     pub(super) fn restart(&mut self, now: Mono) {
@@ -79,9 +80,15 @@ impl RoundController {
     }
 
     pub(super) fn add(&mut self, sample: TimingSample, now: Mono) {
-        if (self.settled.is_some() && self.purpose != RoundPurpose::ConfirmQueue)
-            || self.started.is_some_and(|at| now.since(at).as_secs_f64() >= sample.total)
-        {
+        let has_started_in_round = self.started.is_some_and(|at| now.since(at).as_secs_f64() >= sample.total);
+        let counts = match self.purpose {
+            // Calls behind the server's first backlog say nothing about the limit.
+            RoundPurpose::ConfirmQueue { limit } => has_started_in_round && sample.calls <= limit,
+            RoundPurpose::Regular | RoundPurpose::ConfirmLoss => {
+                has_started_in_round || self.settled.is_some()
+            }
+        };
+        if counts {
             self.settled.get_or_insert(now);
             self.samples.truncate(MAX_SAMPLES - 1);
             self.samples.push_front(sample);
@@ -111,7 +118,7 @@ impl RoundController {
         let purpose = std::mem::take(&mut self.purpose);
         let is_no_faster =
             |last: TimingSummary| round.calls * MIN_CONTRAST < last.calls && round.pace > last.pace * 0.85;
-        if purpose == RoundPurpose::ConfirmQueue && self.last.is_some_and(is_no_faster) {
+        if matches!(purpose, RoundPurpose::ConfirmQueue { .. }) && self.last.is_some_and(is_no_faster) {
             return Some(UNLIMITED);
         }
         let limit = f64::from(limit);
@@ -119,20 +126,11 @@ impl RoundController {
         // are left from a higher limit, and the clients ahead of them may have left.
         let running = round.running(round.min_wait).min(round.max_running).min(limit);
         let target = f64::from(with_headroom(running, round.calls / round.total));
-        // The first round mixes the backlog's long calls with the short waits after it, which overstates those that ran.
-        let is_mixed = purpose == RoundPurpose::ConfirmQueue && round.calls > limit;
-        let target = if is_mixed { target.min(limit) } else { target };
         if round.calls < limit * REACHED_SHARE && (target >= round.calls || round.calls <= self.floor) {
             self.last = None;
             return None;
         }
-        // The server's first backlog is compared with nothing: it counts calls whose clients leave, which overstates throughput.
-        let trial = if purpose == RoundPurpose::ConfirmQueue && round.calls > limit * MIN_CONTRAST {
-            self.last = None;
-            0.0
-        } else {
-            self.compare(round, purpose).unwrap_or(0.0)
-        };
+        let trial = self.compare(round, purpose).unwrap_or(0.0);
         let target = if round.mean_wait < round.total * NEGLIGIBLE_WAIT { 2.0 * round.calls } else { target };
         Some(rounded(target.max(trial).max(self.floor).max(limit.min(round.calls) / 2.0)))
     }

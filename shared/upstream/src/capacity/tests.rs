@@ -114,40 +114,20 @@ fn a_backlog_above_the_limit_neither_inflates_nor_lowers_it() {
     }
 }
 
-/// The server has 4 slots. Calls of the backlog were quick because the clients of those ahead had left.
+/// The server has 4 slots. Its backlog grew after the queue was detected; in the last case, the clients ahead then left.
 #[test]
-fn a_backlog_whose_clients_leave_is_no_gain_in_throughput() {
+fn calls_behind_the_first_backlog_neither_remove_nor_raise_the_limit() {
     let sample = |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(6), Tokens(5));
     let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
     let unloaded_pace = sample(1, 1_000).response / sample(1, 1_000).work;
-    for (onset_calls, backlog) in [(10, (13, 2_500)), (13, (12, 3_000))] {
-        let recent = sample::TimingSummary::of(&[sample(onset_calls, 2_500)].into(), [unloaded_pace, 0.0]);
-        let mut rounds =
-            RoundController::after_onset(&onset::Onset { limit: 8, unloaded_pace, recent }, false, at(0));
-        let mut limit = 8;
-        for (start, (calls, ms)) in [(5, backlog), (15, (6, 1_500))] {
-            (0..8).for_each(|_call| rounds.add(sample(calls, ms), at(start)));
-            limit = rounds.next_limit(limit, 2.0, at(start + 3)).unwrap();
-            assert!((5..=7).contains(&limit), "{limit} after {calls} calls");
-        }
-    }
-}
-
-/// The server has 4 slots. Half of the first round's calls started while its backlog was still there.
-#[test]
-fn the_end_of_the_first_backlog_does_not_raise_the_limit() {
-    let sample = |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(6), Tokens(5));
-    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
-    let unloaded_pace = sample(1, 1_000).response / sample(1, 1_000).work;
-    let recent = sample::TimingSummary::of(&[sample(15, 4_500)].into(), [unloaded_pace, 0.0]);
-    let onset = onset::Onset { limit: 7, unloaded_pace, recent };
-    let short = [(14, 4_000), (7, 1_400), (14, 3_500), (7, 2_100)].repeat(2);
-    for round in [short, [(40, 10_000), (7, 1_750)].repeat(4)] {
+    for (calls, ms) in [(13, 5_000), (14, 3_500), (40, 10_000), (13, 2_500)] {
+        let recent = sample::TimingSummary::of(&[sample(13, 3_250)].into(), [unloaded_pace, 0.0]);
+        let onset = onset::Onset { limit: 7, unloaded_pace, recent };
         let mut rounds = RoundController::after_onset(&onset, false, at(0));
-        for (calls, ms) in round {
+        for (calls, ms) in [(calls, ms), (7, 1_750)].repeat(8) {
             rounds.add(sample(calls, ms), at(10));
         }
-        assert_eq!(rounds.next_limit(7, 2.0, at(13)), Some(7));
+        assert_eq!(rounds.next_limit(7, 2.0, at(13)), Some(5), "behind {calls} calls for {ms} ms");
     }
 }
 
@@ -190,12 +170,13 @@ fn an_edge_learns_from_other_edges_calls_but_sets_a_first_limit_only_after_its_o
     (1..=18).for_each(|calls| capacity.on_remote_success(sample(calls), at(5)));
     assert_eq!(capacity.limit(at(5)), None);
     capacity.on_success(sample(19), at(5));
-    assert!(matches!(capacity.limit(at(5)), Some(5..=7)), "{:?}", capacity.limit(at(5)));
+    let limit = capacity.limit(at(5)).unwrap();
+    assert!((5..=7).contains(&limit), "{limit}");
 
     // The server gets more slots. The edge that set the limit raises it without a call of its own.
-    let prompt = TimingSample::new(7, None, Duration::from_secs(1), Tokens(6), Tokens(5));
+    let prompt = TimingSample::new(limit, None, Duration::from_secs(1), Tokens(6), Tokens(5));
     (10..30).for_each(|second| capacity.on_remote_success(prompt, at(second)));
-    assert_eq!(capacity.limit(at(30)), Some(14));
+    assert_eq!(capacity.limit(at(30)), Some(2 * limit));
 }
 
 #[test]

@@ -80,6 +80,16 @@ impl ReplicaBalancer {
     }
 }
 
+impl ReplicaTicket {
+    /// The replica's calls when this one started, including it. A slot can be reused before the edge that freed it has
+    /// reported that, so a count just above the limit is the limit.
+    pub(super) fn load(&self) -> u32 {
+        let calls = self.calls_ahead.saturating_add(1);
+        let is_close = |limit: &u32| calls.saturating_sub(*limit) <= limit.div_ceil(4);
+        self.limit.filter(is_close).map_or(calls, |limit| calls.min(limit))
+    }
+}
+
 impl ReplicaState {
     /// Whether a further call would wait, at the server or for the learned limit.
     pub(super) fn is_full(&self, now: Mono) -> bool {

@@ -33,6 +33,21 @@ fn a_replica_that_is_always_full_shows_its_speed_and_the_slots_of_a_new_one() {
 }
 
 #[test]
+fn a_count_just_above_the_learned_limit_is_reported_as_the_limit() {
+    let mut replicas = replicas(1);
+    let source = wire::regions::LimitSource::Queue { paces: [0; 2] };
+    replicas.adopt_limit(0, wire::regions::LearnedLimit { calls: 8, ttl_ms: 60_000, source }, NOW);
+    let loads = [3, 7, 9, 10].map(|remote| {
+        replicas.set_remote_load(0, (remote, Duration::ZERO), NOW);
+        let mut ticket = replicas.acquire_slow(0, Tokens(10), NOW).unwrap();
+        let timing = replicas.learn(&mut ticket, None, NOW + Duration::from_secs(1)).unwrap();
+        replicas.end(ticket);
+        timing.calls
+    });
+    assert_eq!(loads, [4, 8, 8, 11]);
+}
+
+#[test]
 fn a_session_stays_until_its_replica_is_saturated() {
     let mut replicas = replicas(2);
     let mut sessions = PrefixIndex::default();
