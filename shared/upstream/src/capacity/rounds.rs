@@ -18,6 +18,8 @@ use crate::speed::rounded;
 const MIN_SAMPLES: usize = 8;
 const MAX_SAMPLES: usize = 512;
 const MIN_ROUND_S: f64 = 0.5;
+/// Calls that stay above the first limit for longer are not a backlog, but those of the server's other clients.
+const MAX_BACKLOG_ROUNDS: u32 = 3;
 /// The ratio of a trial's limit to the last one, and the rounds between trials.
 const TRIAL_STEP: f64 = 4.0 / 3.0;
 const TRIAL_INTERVAL: u32 = 10;
@@ -49,14 +51,16 @@ pub(super) struct RoundController {
     floor: f64,
     purpose: RoundPurpose,
     rounds_since_trial: u32,
+    /// The repetitions of the first round.
+    backlog_rounds: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum RoundPurpose {
     #[default]
     Regular,
-    /// Checks that the first limit has shortened the response times.
-    ConfirmQueue { limit: u32 },
+    /// Checks that the first limit has shortened the response times, of calls that started under it.
+    ConfirmQueue,
     /// Checks that the throughput returns with the limit that was given up.
     ConfirmLoss,
 }
@@ -68,8 +72,7 @@ impl RoundController {
 
     pub(super) fn after_onset(onset: &Onset, is_stream: bool, now: Mono) -> Self {
         let paces = if is_stream { [0.0, onset.unloaded_pace] } else { [onset.unloaded_pace, 0.0] };
-        let purpose = RoundPurpose::ConfirmQueue { limit: onset.limit };
-        Self { last: Some(onset.recent), purpose, ..Self::new(paces, now) }
+        Self { last: Some(onset.recent), purpose: RoundPurpose::ConfirmQueue, ..Self::new(paces, now) }
     }
 
     pub(super) fn restart(&mut self, now: Mono) {
@@ -80,15 +83,9 @@ impl RoundController {
     }
 
     pub(super) fn add(&mut self, sample: TimingSample, now: Mono) {
-        let has_started_in_round = self.started.is_some_and(|at| now.since(at).as_secs_f64() >= sample.total);
-        let counts = match self.purpose {
-            // Calls behind the server's first backlog say nothing about the limit.
-            RoundPurpose::ConfirmQueue { limit } => has_started_in_round && sample.calls <= limit,
-            RoundPurpose::Regular | RoundPurpose::ConfirmLoss => {
-                has_started_in_round || self.settled.is_some()
-            }
-        };
-        if counts {
+        if (self.settled.is_some() && self.purpose != RoundPurpose::ConfirmQueue)
+            || self.started.is_some_and(|at| now.since(at).as_secs_f64() >= sample.total)
+        {
             self.settled.get_or_insert(now);
             self.samples.truncate(MAX_SAMPLES - 1);
             self.samples.push_front(sample);
@@ -112,13 +109,22 @@ impl RoundController {
         {
             return None;
         }
+        // Calls behind the server's first backlog say nothing about the limit, so the first round is repeated.
+        if self.purpose == RoundPurpose::ConfirmQueue
+            && self.backlog_rounds < MAX_BACKLOG_ROUNDS
+            && self.samples.iter().any(|one| one.calls > limit)
+        {
+            self.backlog_rounds += 1;
+            self.restart(now);
+            return None;
+        }
         self.lower_paces();
         let round = TimingSummary::of(&self.samples, self.unloaded_paces);
         self.restart(now);
         let purpose = std::mem::take(&mut self.purpose);
         let is_no_faster =
             |last: TimingSummary| round.calls * MIN_CONTRAST < last.calls && round.pace > last.pace * 0.85;
-        if matches!(purpose, RoundPurpose::ConfirmQueue { .. }) && self.last.is_some_and(is_no_faster) {
+        if purpose == RoundPurpose::ConfirmQueue && self.last.is_some_and(is_no_faster) {
             return Some(UNLIMITED);
         }
         let limit = f64::from(limit);
@@ -129,6 +135,10 @@ impl RoundController {
         if round.calls < limit * REACHED_SHARE && (target >= round.calls || round.calls <= self.floor) {
             self.last = None;
             return None;
+        }
+        // The onset of a backlog is compared with nothing: it counts calls whose clients leave, which overstates throughput.
+        if purpose == RoundPurpose::ConfirmQueue && self.backlog_rounds > 0 {
+            self.last = None;
         }
         let trial = self.compare(round, purpose).unwrap_or(0.0);
         let target = if round.mean_wait < round.total * NEGLIGIBLE_WAIT { 2.0 * round.calls } else { target };

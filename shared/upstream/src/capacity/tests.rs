@@ -114,21 +114,38 @@ fn a_backlog_above_the_limit_neither_inflates_nor_lowers_it() {
     }
 }
 
-/// The server has 4 slots. Its backlog grew after the queue was detected; in the last case, the clients ahead then left.
+/// The limits after `rounds` of eight calls, each given by their load and duration, at a server with 4 slots.
+fn limits_after_onset(onset: (u32, u64), rounds: &[[(u32, u64); 2]]) -> Vec<Option<u32>> {
+    let sample =
+        |(calls, ms)| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(6), Tokens(5));
+    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
+    let unloaded_pace = sample((1, 1_000)).response / sample((1, 1_000)).work;
+    let recent = sample::TimingSummary::of(&[sample(onset)].into(), [unloaded_pace, 0.0]);
+    let mut controller =
+        RoundController::after_onset(&onset::Onset { limit: 7, unloaded_pace, recent }, false, at(0));
+    let limits = rounds.iter().zip(1..).map(|(round, number)| {
+        round.repeat(4).into_iter().for_each(|call| controller.add(sample(call), at(number * 20)));
+        controller.next_limit(7, 2.0, at(number * 20 + 3))
+    });
+    limits.collect()
+}
+
+/// The backlog grew after the queue was detected. In the last case, calls were quick because the clients ahead had left.
 #[test]
 fn calls_behind_the_first_backlog_neither_remove_nor_raise_the_limit() {
-    let sample = |calls, ms| TimingSample::new(calls, None, Duration::from_millis(ms), Tokens(6), Tokens(5));
-    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
-    let unloaded_pace = sample(1, 1_000).response / sample(1, 1_000).work;
-    for (calls, ms) in [(13, 5_000), (14, 3_500), (40, 10_000), (13, 2_500)] {
-        let recent = sample::TimingSummary::of(&[sample(13, 3_250)].into(), [unloaded_pace, 0.0]);
-        let onset = onset::Onset { limit: 7, unloaded_pace, recent };
-        let mut rounds = RoundController::after_onset(&onset, false, at(0));
-        for (calls, ms) in [(calls, ms), (7, 1_750)].repeat(8) {
-            rounds.add(sample(calls, ms), at(10));
-        }
-        assert_eq!(rounds.next_limit(7, 2.0, at(13)), Some(5), "behind {calls} calls for {ms} ms");
+    let within = (7, 1_750);
+    for (onset, backlog) in
+        [((13, 3_250), (13, 5_000)), ((15, 4_500), (40, 10_000)), ((13, 2_500), (13, 2_500))]
+    {
+        let limits = limits_after_onset(onset, &[[backlog, within], [within; 2]]);
+        assert_eq!(limits, [None, Some(5)], "behind {backlog:?}");
     }
+}
+
+#[test]
+fn calls_of_a_servers_other_clients_do_not_keep_the_first_round_from_ending() {
+    let limits = limits_after_onset((20, 5_000), &[[(10, 2_500); 2]; 4]);
+    assert_eq!(limits, [None, None, None, Some(5)]);
 }
 
 /// The server has 4 slots. The excess goes elsewhere, so the load sometimes falls to them.
