@@ -37,7 +37,8 @@ impl ReplicaBalancer {
         }
         member.last_end = now;
         let calls = ticket.load();
-        let (first_token, total) = (ticket.sample.first_token, now.since(ticket.started));
+        let first_token = ticket.sample.first_token;
+        let total = now.since(ticket.started);
         let (uncached, output) = usage.map_or((ticket.sample.input, Tokens(0)), |usage| {
             (Tokens(usage.input.0.saturating_sub(usage.cached_input.0)), usage.output)
         });
