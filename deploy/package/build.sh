@@ -39,8 +39,7 @@ stage_prefix() {
     copy_to "$prefix/share/portolan" "$repository"/deploy/{config.yaml,schemas/*.json}
     cp -R "$repository/deploy/monitoring" "$prefix/share/portolan"
     stage_licences "$doc"
-    copy_to "$doc" "$repository"/{README,CHANGELOG,SECURITY}.md
-    cp -R "$repository/docs" "$doc"
+    python3 -B "$repository/tests/docs/export.py" "$doc"
     if [ "$system" = linux ]; then
         copy_to "$prefix/lib/systemd/system" "$repository"/deploy/systemd/*.service
         copy_to "$prefix/share/portolan" "$repository/deploy/systemd/serve.env"
@@ -56,7 +55,7 @@ build_deb() {
     install -D -m 755 -t "$root/DEBIAN" "$repository"/deploy/package/debian/{postinst,prerm,postrm}
     cp -a "$work/prefix" "$root/usr"
     mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
-    mv "$root"/usr/share/doc/portolan/{LICENSE,copyright}
+    cp "$root"/usr/share/doc/portolan/{LICENSE,copyright}
     install -D -m 600 -t "$root/etc/portolan" "$repository/deploy/systemd/serve.env"
     # Earlier packages also had config.yaml, which dpkg keeps until a purge.
     echo /etc/portolan/serve.env >"$root/DEBIAN/conffiles"

@@ -51,6 +51,8 @@ glibc_of() { objdump -p "$1" | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -V |
 
 # Writes the licence of Portolan, those of the code in it, and the SBOM to the directory $1.
 stage_licences() {
+    (cd "$repository" && cargo fetch --locked --quiet --target "$(rustc --print host-tuple)") ||
+        die "cannot get the crates, whose licences are listed; without a network, run \`cargo fetch\` beforehand"
     copy_to "$1" "$repository/LICENSE"
     (cd "$repository" && python3 -X utf8 deploy/package/notices.py) >"$1/THIRD-PARTY-LICENSES"
     (cd "$repository" && python3 -X utf8 deploy/package/notices.py --sbom) >"$1/sbom.cdx.json"

@@ -5,9 +5,12 @@ set -eu
 # release.sh fills in the address of the release that this script belongs to.
 url=''
 
-usage="usage: install.sh [--prefix DIR] [--url URL]
+usage="usage: install.sh [--prefix DIR] [--url URL | --uninstall]
   --prefix DIR  install into DIR/bin and DIR/share [default: ~/.local, or /usr/local for root]
-  --url URL     mirror or local directory with the archives and SHA256SUMS${url:+ [default: $url]}"
+  --url URL     mirror or local directory with the archives and SHA256SUMS${url:+ [default: $url]}
+  --uninstall   remove the files that this script installed, and no data"
+# Lists the installed files in `share` and Portolan's own directories, each after its content.
+LIST=share/doc/portolan/installed-files
 
 die() {
     printf 'error: %s\n' "$1" >&2
@@ -44,7 +47,7 @@ download() {
         log=$(wget -T 60 -t 3 -O "$work/$1" "$url/$1" 2>&1) || { printf '%s\n' "$log" | tail -n 2 >&2 && false; }
     else
         die "install curl or wget"
-    fi || die "cannot download $1 from $(without_password "$url"); nothing was installed. Try again, or name a mirror with --url"
+    fi || die "cannot download $1 from $(without_password "$url"); nothing was installed. Check the address, or name a mirror with --url"
 }
 
 sha256() { if has sha256sum; then sha256sum; else shasum -a 256; fi | cut -d' ' -f1; }
@@ -66,11 +69,31 @@ fetch_archive() {
     tar -xzf "$work/$archive" -C "$work" --strip-components 1 || die "cannot unpack $archive; nothing was installed"
 }
 
+# Removes what the last installation listed. A directory stays if it holds other files.
+remove_listed_files() {
+    paths=$(grep '^share/' "$prefix/$LIST") || return
+    printf '%s\n' "$paths" | while IFS= read -r path; do
+        if [ -d "$prefix/$path" ]; then
+            rmdir "$prefix/$path" 2>/dev/null || true
+        else
+            rm -f "$prefix/$path" || exit
+        fi
+    done
+}
+
+uninstall() {
+    [ -e "$prefix/$LIST" ] || die "this script installed nothing in $prefix; name the directory with --prefix"
+    { rm -f "$prefix/bin/portolan" && remove_listed_files; } || die "cannot remove all files; run this as the user who installed them"
+    echo "Removed Portolan from $prefix. Data directories are kept, and running gateways are not stopped."
+}
+
 main() {
+    is_uninstall=false
     if [ "$(id -u)" = 0 ]; then prefix=/usr/local; else prefix=${HOME:+$HOME/.local}; fi
     while [ $# -gt 0 ]; do
         case $1 in
         -h | --help) echo "$usage" && exit ;;
+        --uninstall) is_uninstall=true && shift && continue ;;
         --prefix=* | --url=*) option=${1%%=*} value=${1#*=} && shift ;;
         --prefix | --url) option=$1 value=${2:-} && shift $(($# > 1 ? 2 : 1)) ;;
         *) die "unknown argument $1; see --help" 2 ;;
@@ -78,12 +101,16 @@ main() {
         [ -n "$value" ] || die "$option needs a value; see --help" 2
         if [ "$option" = --url ]; then url=$(expand_home "$value"); else prefix=$(expand_home "$value"); fi
     done
+    [ -n "$prefix" ] || die "HOME is not set; name a directory with --prefix" 2
+    if $is_uninstall; then
+        uninstall
+        return
+    fi
     url=${url#file://}
     url=${url%/}
     [ -n "$url" ] || die "this copy of the script belongs to no release; name one with --url" 2
     [ "${url#*://}" != "$url" ] || [ -d "$url" ] ||
         die "--url must be the directory with SHA256SUMS and the archives, or their address with https://" 2
-    [ -n "$prefix" ] || die "HOME is not set; name a directory with --prefix" 2
     has sha256sum || has shasum || die "install sha256sum or shasum"
     { has tar && has gzip; } || die "install tar and gzip"
 
@@ -96,8 +123,9 @@ main() {
     fetch_archive
     version=$("$work/bin/portolan" --version) ||
         die "the executable does not run here; nothing was installed. On Linux, it needs glibc 2.28 or newer"
-    # A later release may have fewer pages.
-    rm -rf "$prefix/share/doc/portolan/docs" "$prefix"/share/man/man1/portolan-*.1.gz 2>/dev/null || true
+    # A later release may have fewer files.
+    remove_listed_files 2>/dev/null || true
+    (cd "$work" && touch "$LIST" && find share -depth \( -type f -o -path '*portolan*' \) >"$LIST")
     cp -R "$work/share/." "$prefix/share/" || echo "warning: the manual and completions in $prefix/share are incomplete" >&2
     if [ -e "$prefix/bin/portolan" ]; then is_upgrade=true; else is_upgrade=false; fi
     mv -f "$work/bin/portolan" "$prefix/bin/"

@@ -22,6 +22,16 @@ overlay_system() {
     mount -t tmpfs tmpfs /run
 }
 
+# Fails if a page of the manual in the directory $1 links to a file that was not installed.
+check_manual_links() {
+    PYTHONPATH=$repository/tests/docs python3 -B - "$1" <<'EOF'
+import links, pathlib, sys
+pages = list(pathlib.Path(sys.argv[1]).rglob("*.md"))
+missing = [f"{page}: {file}" for page in pages for file, _ in links.local_links(page) if not file.is_file()]
+assert pages and not missing, missing
+EOF
+}
+
 check_tarball() {
     (cd dist && sha256sum --quiet -c SHA256SUMS)
     overlay_system
@@ -30,6 +40,7 @@ check_tarball() {
     getent passwd portolan >/dev/null
     systemd-analyze verify --man=no --recursive-errors=no /usr/local/lib/systemd/system/portolan.service
     cmp /usr/local/share/portolan/config.yaml "$repository/deploy/config.yaml"
+    check_manual_links /usr/local/share/doc/portolan
     grep -q '^rustls v' /usr/local/share/doc/portolan/THIRD-PARTY-LICENSES
     jq -e '.components | map(.name) | contains(["rustls", "js-yaml"])' dist/*.cdx.json >/dev/null
     grep -q '^ExecStart=/usr/local/bin/portolan' /usr/local/lib/systemd/system/portolan.service
@@ -65,13 +76,17 @@ check_download() {
     await grep -q ^Console: first.log
     check "the printed request is answered" exits_with 0 '"installed"' as_user "$(sed '1,/^Try:/d; /^Console:/,$d' first.log)"
     figure "from the install script to an answer" $((SECONDS - began)) s '<=' 60
-    as_user "touch .local/share/doc/portolan/docs/old.md"
+    as_user "cd .local && touch share/doc/portolan/docs/old.md && echo share/doc/portolan/docs/old.md >>share/doc/portolan/installed-files"
     check "a running executable is upgraded" exits_with 0 restart as_user "$install"
     check "an upgrade replaces the manual" as_user "cd .local/share/doc/portolan/docs && [ -e README.md ] && [ ! -e old.md ]"
     check "a prefix can have spaces" as_user "$install --prefix 'a b' && 'a b/bin/portolan' --version"
     cp -R release/files "clean/home/user/my files"
     sed -i 's/$/\r/' "clean/home/user/my files/SHA256SUMS"
     check "a local directory, a quoted tilde and CRLF work" as_user "$install --url 'my files' --prefix='~/c' && c/bin/portolan --version"
+    check "an uninstall leaves no file" equals "$(as_user "$install --uninstall --prefix 'a b' >&2 && find 'a b' ! -type d -o -name '*portolan*' | wc -l")" 0
+    as_user "mkdir c/share/portolan/data && touch c/share/portolan/data/own"
+    check "an uninstall keeps the user's files" equals "$(as_user "$install --uninstall --prefix c >&2 && find c ! -type d")" c/share/portolan/data/own
+    check "a second uninstall is explained" fails_with 'installed nothing in' as_user "$install --uninstall --prefix c"
 
     before=$(ls -Ai clean/home/user/.local/bin)
     check "an address without a scheme is explained" fails_with 'must be the directory' as_user "$install --url ${DOWNLOADS#*//}"
@@ -128,6 +143,7 @@ check_deb() {
     for package in layers/older.deb "${deb[0]}"; do "${dpkg[@]}" -i "$package" >>dpkg.log; done
     [ "$(stat -c '%U %a' /var/lib/portolan /etc/portolan/serve.env | xargs)" = "portolan 700 root 600" ]
     zgrep -q '^\.TH' /usr/share/man/man1/portolan-serve.1.gz
+    check_manual_links /usr/share/doc/portolan
     bash -n /usr/share/bash-completion/completions/portolan
     for unit in /usr/lib/systemd/system/portolan{,-edge,-central}.service; do
         systemd-analyze verify --man=no --recursive-errors=no "$unit"
