@@ -26,7 +26,7 @@ jobs:
         # Each processor has its own runner, because PGO's training runs the executable.
         runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
+    timeout-minutes: 360
     env:
       RUSTUP_TOOLCHAIN: "1.100"
       IMAGE_SOURCE: ${{ github.server_url }}/${{ github.repository }}

@@ -28,7 +28,7 @@ BODY_BYTES = 1_000_000
 NEW_PER_S = 100
 TIMEOUT_S = 120
 MODELS = {"provider": "gpt-5-nano", "replica": "own"}
-MAX_MB = 1_400
+MAX_MB = 1_300
 LINE = "The parcel left our warehouse on time, but the tracking page has no later entry. "
 LINE_TOKENS = 17
 
