@@ -15,8 +15,11 @@ use crate::strategy::mix;
 const HOLDERS: usize = 2;
 /// Maximum budgets whose idle credit one edge keeps.
 const MAX_BUDGETS: usize = 10_000;
-/// Changes of budgets and edges are collected for this long, so that they share log entries.
+/// A review follows the last change of budgets or edges by this long. Changes then share log entries, and no credit is
+/// leased for a configuration that is still being applied, or for a region whose edges are still starting.
 const REVIEW_DELAY: Duration = Duration::from_secs(5);
+/// The longest delay, however often they change.
+const MAX_REVIEW_DELAY: Duration = Duration::from_secs(10);
 const REVIEWS_PER_TICK: usize = 256;
 /// One edge keeps at most the limit divided by the first, and all together by the second.
 const SHARE_DIVISORS: (u64, u64) = (100, 20);
@@ -37,7 +40,10 @@ pub(super) struct IdleCredit {
     region: Option<CreditRegion>,
     kept: BTreeSet<BudgetId>,
     unreviewed: BTreeSet<BudgetId>,
-    review_at: Option<Mono>,
+    /// The end of [`REVIEW_DELAY`]. A change clears it, and the next tick sets it again.
+    quiet_at: Option<Mono>,
+    /// The latest start of the review.
+    review_by: Option<Mono>,
 }
 
 impl IdleCredit {
@@ -49,7 +55,9 @@ impl IdleCredit {
     pub(super) fn note_configured(&mut self, budgets: &[BudgetId]) {
         self.note_changed(budgets.iter().copied());
         if budgets.iter().any(|id| self.kept.contains(id)) {
-            self.review_at = Some(Mono::ZERO);
+            self.review_by = Some(Mono::ZERO);
+        } else if !budgets.is_empty() {
+            self.quiet_at = None;
         }
     }
 
@@ -78,6 +86,7 @@ impl Wallet {
     pub fn set_region(&mut self, region: Option<CreditRegion>) {
         if self.idle.region != region {
             self.idle.region = region;
+            self.idle.quiet_at = None;
             self.idle.unreviewed.extend(self.settings.ids());
         }
     }
@@ -85,12 +94,16 @@ impl Wallet {
     /// Requests or returns the idle credit of some budgets that are due.
     pub(super) fn review_idle_credit(&mut self, now: Mono) {
         if self.idle.unreviewed.is_empty() || base::mutant!(StandingNotRenewed) {
-            self.idle.review_at = None;
+            self.idle.quiet_at = None;
+            self.idle.review_by = None;
             return;
         }
-        if now < *self.idle.review_at.get_or_insert(now + REVIEW_DELAY) {
+        let quiet_at = *self.idle.quiet_at.get_or_insert(now + REVIEW_DELAY);
+        if now < quiet_at.min(*self.idle.review_by.get_or_insert(now + MAX_REVIEW_DELAY)) {
             return;
         }
+        // Later changes do not pause a review that has started.
+        self.idle.review_by = Some(now);
         for _review in 0..REVIEWS_PER_TICK {
             let Some(id) = self.idle.unreviewed.pop_first() else { return };
             let was_kept = self.idle.kept.remove(&id);

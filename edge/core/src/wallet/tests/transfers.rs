@@ -113,6 +113,29 @@ fn two_edges_of_a_region_request_the_idle_credit_of_each_budget() {
 }
 
 #[test]
+fn idle_credit_is_requested_five_seconds_after_the_last_change_or_ten_after_the_first() {
+    for (changing_ticks, due_tick) in [(1, 20), (13, 32), (60, 40)] {
+        for is_edge_added in [false, true] {
+            let mut wallet = wallet();
+            let mut now = START;
+            let requested = (0..60).find(|tick| {
+                if *tick < changing_ticks {
+                    let regions = if is_edge_added { 1 + tick % 2 } else { 1 };
+                    wallet.set_region(Some(CreditRegion { regions, ..region(0, 1) }));
+                    let id = BudgetId(100 + u128::try_from(*tick).unwrap());
+                    wallet.update_budgets((!is_edge_added).then_some(&budget(id)), []);
+                }
+                now = now + TICK;
+                wallet.tick(now);
+                flush(&mut wallet);
+                wallet.report(now).is_some_and(|report| report.rows.iter().any(|row| row.demand.0 > 0))
+            });
+            assert_eq!(requested, Some(due_tick), "changes for {changing_ticks} ticks");
+        }
+    }
+}
+
+#[test]
 fn idle_credit_goes_back_near_the_limit_and_when_lost_edges_have_reserved_much() {
     for (spent, reserved, kept) in [(0, 0, 10), (700, 50, 10), (900, 0, 0), (0, 60, 0)] {
         let mut wallet = wallet();
