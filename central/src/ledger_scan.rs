@@ -1,6 +1,8 @@
 //! Scans all ledger accounts in small batches, so that the scan does not delay applying the log. Per-user budgets may
 //! have a million accounts. Each account is read atomically.
 
+use std::collections::BTreeSet;
+
 use base::BudgetId;
 use central_core::ledger::{BalanceScan, LeaseRow, LeaseScan, LedgerRow};
 
@@ -14,10 +16,27 @@ pub(crate) async fn rows(consensus: &Consensus) -> Vec<LedgerRow> {
     scan_rows(consensus, BalanceScan::default()).await
 }
 
+/// Returns the retained windows of one budget, oldest first.
+pub(crate) async fn rows_of(consensus: &Consensus, budget: BudgetId) -> Vec<LedgerRow> {
+    scan_rows(consensus, BalanceScan::of(budget)).await
+}
+
 /// Returns the retained windows and the leases of one budget.
 pub(crate) async fn of_budget(consensus: &Consensus, budget: BudgetId) -> (Vec<LedgerRow>, Vec<LeaseRow>) {
-    let rows = scan_rows(consensus, BalanceScan::of(budget)).await;
-    (rows, scan_leases(consensus, LeaseScan::of(budget)).await)
+    (rows_of(consensus, budget).await, scan_leases(consensus, LeaseScan::of(budget)).await)
+}
+
+/// Returns the budgets that may have spending, a correction or reserved credit.
+pub(crate) async fn used_budgets(consensus: &Consensus) -> BTreeSet<BudgetId> {
+    let mut used = BTreeSet::new();
+    let mut next = Some(BudgetId::default());
+    while let Some(from) = next {
+        let (page, rest) = consensus.read(|state| state.ledger().used_budgets(from, BATCH_SIZE));
+        used.extend(page);
+        next = rest;
+        tokio::task::yield_now().await;
+    }
+    used
 }
 
 async fn scan_rows(consensus: &Consensus, mut check: BalanceScan) -> Vec<LedgerRow> {

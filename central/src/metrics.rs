@@ -20,6 +20,7 @@ use telemetry::metrics::{
     BudgetLevels, CentralMetrics, KeyLevels, KeyMetrics, MetricsExporter, PlanMetrics, SeriesExpiry,
 };
 use tokio::sync::watch;
+use wire::catalog::{Budget, Window};
 use wire::ledger::CreditGrants;
 
 use self::recalls::RecallTracker;
@@ -263,36 +264,41 @@ impl NodeMetrics {
 
     /// A budget has gauges from its first use, and for as long as it has an open window.
     async fn sample_budgets(&self, consensus: &Consensus) {
+        let used = ledger_scan::used_budgets(consensus).await;
+        let catalog = consensus.read(ReplicatedState::shared_catalog);
+        let known = self.budgets.lock().clone();
         let mut seen = BTreeSet::new();
-        let is_shown =
-            |row: &LedgerRow| row.open && (row.is_used() || self.budgets.lock().contains(&row.name));
-        for row in ledger_scan::rows(consensus).await.into_iter().filter(is_shown) {
-            let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
-            // A rolling account has all spending ever, of which only the recent part counts.
-            let window =
-                consensus.read(|state| state.ledger().budget(row.budget).map(|budget| budget.window));
-            let is_rolling = matches!(window, Some(wire::catalog::Window::Rolling { .. }));
-            // A provider's rate is used without credit.
-            let is_rate = consensus.read(|state| {
-                state.ledger().budget(row.budget).is_some_and(|budget| budget.is_provider_rate())
-            });
-            let levels = BudgetLevels {
-                limit: row.limit,
-                spent: if is_rolling { row.limit.saturating_sub(row.unspent) } else { row.spent },
-                granted: Amount(granted),
-                debt: if is_rate { Amount::ZERO } else { row.overrun },
-                stranded: row.orphaned.saturating_add(row.written_off),
-                window_end: consensus.read(|state| state.ledger().budget(row.budget)?.window_end(row.window)),
-            };
-            self.handles.set_budget(&row.name, &levels);
-            seen.insert(row.name);
-            if seen.len().is_multiple_of(BUDGETS_PER_YIELD) {
+        let candidates = catalog
+            .budgets
+            .values()
+            .filter(|budget| used.contains(&budget.id) || known.contains(&budget.name));
+        for (index, budget) in candidates.enumerate() {
+            let rows = ledger_scan::rows_of(consensus, budget.id).await;
+            let is_shown = |row: &LedgerRow| row.open && (row.is_used() || known.contains(&row.name));
+            if let Some(row) = rows.into_iter().find(is_shown) {
+                self.handles.set_budget(&row.name, &budget_levels(budget, &row));
+                seen.insert(row.name);
+            }
+            if index.is_multiple_of(BUDGETS_PER_YIELD) {
                 tokio::task::yield_now().await;
             }
         }
-        let mut known = self.budgets.lock();
         known.difference(&seen).for_each(|gone| self.handles.remove_budget(gone));
-        *known = seen;
+        *self.budgets.lock() = seen;
+    }
+}
+
+fn budget_levels(budget: &Budget, row: &LedgerRow) -> BudgetLevels {
+    // A rolling account has all spending ever, of which only the recent part counts.
+    let is_rolling = matches!(budget.window, Window::Rolling { .. });
+    BudgetLevels {
+        limit: row.limit,
+        spent: if is_rolling { row.limit.saturating_sub(row.unspent) } else { row.spent },
+        granted: Amount(u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX)),
+        // A provider's rate is used without credit.
+        debt: if budget.is_provider_rate() { Amount::ZERO } else { row.overrun },
+        stranded: row.orphaned.saturating_add(row.written_off),
+        window_end: budget.window_end(row.window),
     }
 }
 

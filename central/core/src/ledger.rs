@@ -57,6 +57,7 @@ mod rolling;
 mod rows;
 mod share;
 mod transfers;
+mod used;
 mod utilization;
 mod versions;
 

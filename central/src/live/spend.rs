@@ -3,17 +3,18 @@
 //! The usage store is queried only for keys that spend enough to be a surge, and once an hour for each.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Mono, Name, TenantId, Unit, WallMs};
+use base::{BudgetId, ModelName, Mono, Name, TenantId, Unit, WallMs};
 use central_core::ledger::LedgerRow;
 use usage_store::{Dimension, HOUR_MS, UsageFilter, UsageQuery};
 use wire::catalog::{Budget, BudgetMode, BudgetScope, Window};
 
 use super::LiveView;
 use crate::consensus::Consensus;
+use crate::ledger_scan;
 use crate::receipt_feed::Spender;
 use crate::usage::Freshness;
 
@@ -78,11 +79,12 @@ impl SpendCheck {
         keys.map(|key| key.rate).fold(0, u64::saturating_add)
     }
 
-    fn with_budgets(mut self, consensus: &Consensus) -> Self {
+    fn with_budgets(mut self, consensus: &Consensus, used: &BTreeSet<BudgetId>) -> Self {
         let catalog = consensus.read(|state| state.indexed_catalog().clone());
         let now = consensus.wall();
         let balance = |budget: &Budget| BudgetBalance::read(consensus, budget, now);
-        for budget in catalog.budgets.values().filter(|budget| !is_rate(budget)) {
+        for budget in catalog.budgets.values().filter(|budget| used.contains(&budget.id) && !is_rate(budget))
+        {
             if consensus.read(|state| state.ledger().has_reserved_account(budget.id, now, MAX_ACCOUNTS)) {
                 self.reserved_budgets.push(budget.name.clone());
             }
@@ -143,7 +145,8 @@ impl LiveView {
                 Some(KeyRate { usual: known.get(&spender)?.1, spender, rate, budgets: Vec::new() })
             });
             let check = SpendCheck { fast_keys: fast_keys.collect(), unpriced, ..SpendCheck::default() };
-            if let Ok(check) = self.host.compute(move || check.with_budgets(&consensus)).await {
+            let used = ledger_scan::used_budgets(&consensus).await;
+            if let Ok(check) = self.host.compute(move || check.with_budgets(&consensus, &used)).await {
                 *self.spend.lock() = Arc::new(check);
             }
         }

@@ -149,13 +149,18 @@ impl Webhooks {
     }
 
     async fn compare_budgets(&self, catalog: &Catalog, comparison: &mut Comparison<'_>) {
-        let budgets: Vec<_> = catalog.budgets.values().filter(|budget| !budget.is_per_user()).collect();
+        let used = crate::ledger_scan::used_budgets(&self.mesh.consensus).await;
+        let budgets: Vec<_> = catalog
+            .budgets
+            .values()
+            .filter(|budget| used.contains(&budget.id) && !budget.is_per_user())
+            .collect();
         let now = self.mesh.consensus.wall();
         for part in budgets.chunks(BUDGETS_PER_READ) {
             self.mesh.consensus.read(|state| {
                 for budget in part {
-                    if let Some(used) = state.ledger().utilization(budget.id, now) {
-                        comparison.budget(budget, &used, now);
+                    if let Some(utilization) = state.ledger().utilization(budget.id, now) {
+                        comparison.budget(budget, &utilization, now);
                     }
                 }
             });

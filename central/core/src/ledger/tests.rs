@@ -499,6 +499,8 @@ pub(super) fn batch(first: u64, charges: &[(u64, u64)]) -> ReceiptBatch {
 pub(super) fn balanced(ledger: &Ledger) -> LedgerRow {
     let rows = ledger.check();
     assert!(rows.iter().all(|row| row.balanced), "{rows:?}");
+    let (used, _rest) = ledger.used_budgets(BudgetId::default(), usize::MAX);
+    assert!(rows.iter().all(|row| !row.is_used() || used.contains(&row.budget)), "{rows:?}");
     rows.into_iter().next().unwrap()
 }
 
