@@ -162,6 +162,10 @@ const fn affects_integrations(change: &Change) -> bool {
     )
 }
 
+/// The reason for redirecting edges when no confirmation is recent. A large change can take a node seconds to apply.
+pub(crate) const NOT_CONFIRMED: &str =
+    "this central node has no contact with a majority, or has not applied the newest changes yet";
+
 /// Interval between the first quorum checks after a start. Edges are refused until one succeeds.
 const START_RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -195,7 +199,7 @@ pub(crate) async fn send_heartbeats(
             Some(_) | None if host.is_disk_stalled() && consensus.has_other_voters() => {
                 "the disk of this central node hangs"
             }
-            None => "this central node has no contact with a majority",
+            None => NOT_CONFIRMED,
             Some((_at, stamp)) => {
                 serves = true;
                 sessions.heartbeat(stamp);

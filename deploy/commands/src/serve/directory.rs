@@ -134,7 +134,7 @@ impl ServeDirectory {
         let lock = host.disk().lock(&self.lock()).await.map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => {
                 CliError::local(format!("another `portolan serve` is running in {shown}"))
-                    .hint("stop it, or choose another directory with --data")
+                    .hint("stop it, or choose another directory with --data, and add --setup unless you have a configuration file")
             }
             _other => unwritable(error),
         })?;

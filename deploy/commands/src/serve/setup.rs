@@ -125,7 +125,8 @@ async fn follow(
         // Neither the key of a proxy may go to the provider, nor the provider's to the proxy.
         Some(_with_address) if variables.0.is_none() => {
             return Err(CliError::local(format!(
-                "the variable with the address of provider {name} is no longer set; `portolan providers edit {name}` changes it"
+                "{} is no longer set; set it again, or run `portolan providers edit {name}`",
+                provider.url_variables().join(" or ")
             )));
         }
         _new_address => json!({"base_url": provider.address(), "credential": credential}),

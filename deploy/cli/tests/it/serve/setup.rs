@@ -87,6 +87,19 @@ fn a_reload_reports_its_result_and_neither_it_nor_a_rollback_ends_a_pause() {
 }
 
 #[test]
+fn a_second_start_names_the_flag_or_the_variable_that_it_lacks() {
+    let site = Site::new();
+    let (gateway, _printed) = start(&site, &site.provider);
+    assert!(stderr(&site.run("serve --listen 127.0.0.1:0")).contains("add --setup"));
+    drop(gateway);
+
+    let mut command = site.command("serve --listen 127.0.0.1:0");
+    command.env("OPENAI_API_KEY", "another-key").stderr(fs::File::create(site.path("log")).unwrap());
+    let _gateway = spawn(&mut command);
+    until(|| fs::read_to_string(site.path("log")).unwrap().contains("OPENAI_BASE_URL or"));
+}
+
+#[test]
 fn a_gateway_is_never_its_own_provider_but_can_be_anothers() {
     let site = Site::new();
     let (gateway, printed) = start(&site, &site.provider);

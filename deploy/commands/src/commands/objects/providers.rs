@@ -42,6 +42,11 @@ impl DetectedProvider {
         &self.service.preset
     }
 
+    /// The variables that may hold its address.
+    pub(crate) fn url_variables(&self) -> &'static [String] {
+        &self.service.url_variables
+    }
+
     /// The address in the environment, or else the preset's.
     pub(crate) fn address(&self) -> Option<String> {
         self.base_url.clone().or_else(|| Some(preset(self.preset())?.get("base_url")?.as_str()?.to_owned()))
