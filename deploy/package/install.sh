@@ -123,8 +123,9 @@ main() {
     fetch_archive
     version=$("$work/bin/portolan" --version) ||
         die "the executable does not run here; nothing was installed. On Linux, it needs glibc 2.28 or newer"
-    # A later release may have fewer files.
+    # A later release may have fewer files. A tarball that was unpacked by hand has pages, but no list.
     remove_listed_files 2>/dev/null || true
+    rm -rf "$prefix/share/doc/portolan/docs" "$prefix"/share/man/man1/portolan-*.1.gz 2>/dev/null || true
     (cd "$work" && touch "$LIST" && find share -depth \( -type f -o -path '*portolan*' \) >"$LIST")
     cp -R "$work/share/." "$prefix/share/" || echo "warning: the manual and completions in $prefix/share are incomplete" >&2
     if [ -e "$prefix/bin/portolan" ]; then is_upgrade=true; else is_upgrade=false; fi

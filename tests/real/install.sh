@@ -76,9 +76,11 @@ check_download() {
     await grep -q ^Console: first.log
     check "the printed request is answered" exits_with 0 '"installed"' as_user "$(sed '1,/^Try:/d; /^Console:/,$d' first.log)"
     figure "from the install script to an answer" $((SECONDS - began)) s '<=' 60
-    as_user "cd .local && touch share/doc/portolan/docs/old.md && echo share/doc/portolan/docs/old.md >>share/doc/portolan/installed-files"
+    as_user "touch .local/share/doc/portolan/docs/old.md"
+    as_user "cd .local && touch share/portolan/old.json && echo share/portolan/old.json >>share/doc/portolan/installed-files"
     check "a running executable is upgraded" exits_with 0 restart as_user "$install"
     check "an upgrade replaces the manual" as_user "cd .local/share/doc/portolan/docs && [ -e README.md ] && [ ! -e old.md ]"
+    check "an upgrade removes the other files of the old release" as_user "[ ! -e .local/share/portolan/old.json ]"
     check "a prefix can have spaces" as_user "$install --prefix 'a b' && 'a b/bin/portolan' --version"
     cp -R release/files "clean/home/user/my files"
     sed -i 's/$/\r/' "clean/home/user/my files/SHA256SUMS"
