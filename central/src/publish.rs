@@ -19,7 +19,7 @@ use crate::consensus::{ApplyEvent, Consensus};
 use crate::integrations::Integrations;
 use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
-use crate::sessions::EdgeSessions;
+use crate::sessions::{EdgeSessions, NOT_CONFIRMED};
 
 /// Interval between heartbeats. An edge that misses three looks for another node, and should have one within a second.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
@@ -161,10 +161,6 @@ const fn affects_integrations(change: &Change) -> bool {
             | Change::Remove(ObjectId::Integration(_) | ObjectId::DnsZone(_))
     )
 }
-
-/// The reason for redirecting edges when no confirmation is recent. A large change can take a node seconds to apply.
-pub(crate) const NOT_CONFIRMED: &str =
-    "this central node has no contact with a majority, or has not applied the newest changes yet";
 
 /// Interval between the first quorum checks after a start. Edges are refused until one succeeds.
 const START_RETRY_INTERVAL: Duration = Duration::from_millis(25);

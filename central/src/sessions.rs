@@ -40,6 +40,10 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// full configuration.
 const QUEUE_CAPACITY: usize = 1_024;
 
+/// The reason for redirecting edges when no confirmation is recent. A large change can take a node seconds to apply.
+pub(crate) const NOT_CONFIRMED: &str =
+    "this central node has no contact with a majority, or has not applied the newest changes yet";
+
 /// The sessions of the edges attached to this node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct EdgeSessions {

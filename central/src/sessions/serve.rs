@@ -65,7 +65,7 @@ impl EdgeSessions {
         };
         let elsewhere = match (self.shared.stop.is_requested(), *self.shared.has_quorum.borrow()) {
             (true, _current) => Some(STOPPING),
-            (false, false) => Some(crate::publish::NOT_CONFIRMED),
+            (false, false) => Some(super::NOT_CONFIRMED),
             (false, true) => None,
         };
         if let Some(why) = elsewhere {
