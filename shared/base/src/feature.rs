@@ -158,6 +158,15 @@ features! {
     RegionRename = 4,
     /// The state records the restrictions that operators set on tenants' objects.
     ImposedRestrictions = 4,
+
+    /// A credential records its source and ends with it, and only a binding gives a certificate a role.
+    CredentialSources = 5,
+    /// A tenant's admin cannot leave a policy that an operator set, and a rollback lifts no restriction by itself.
+    BindingPolicies = 5,
+    /// An edge that leaves hands its objects to other regions, and a deleted tenant's content has a grace period.
+    ObjectRetention = 5,
+    /// Responses are written before they are answered, and a deletion reaches the provider's copy.
+    DurableResponses = 5,
 }
 
 impl Feature {

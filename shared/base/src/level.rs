@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 pub const FIRST_LEVEL: u16 = 1;
 
 /// The newest level that this build supports.
-pub const NEWEST_LEVEL: u16 = 4;
+pub const NEWEST_LEVEL: u16 = 5;
 
 /// A field added at level `L`. It takes no bytes in a payload below that level, and reads as `T::default()` there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
