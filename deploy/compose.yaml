@@ -3,7 +3,7 @@ name: portolan
 
 services:
   gateway:
-    image: ${PORTOLAN_IMAGE:-localhost/portolan:0.4.0}
+    image: ${PORTOLAN_IMAGE:-localhost/portolan:0.5.0}
     # The first start prints a key and a link to the console. To use config.yaml instead, remove this line.
     command: [serve]
     environment:
