@@ -3,6 +3,6 @@
 mod certificates;
 mod format_changes;
 mod golden;
-mod level_3;
+mod released_types;
 mod resolutions;
 mod snapshots;

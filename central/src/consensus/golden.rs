@@ -13,7 +13,7 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use test_kit::golden::{check, from_hex, verify};
+use test_kit::golden::{RELEASED_LEVEL, check, from_hex, samples, verify};
 use usage_store::{EntryReceipts, RevisionRange};
 use wire::codec;
 use wire::regions::{ClassId, Site};
@@ -28,13 +28,12 @@ use super::{MemberChange, MemberError, ProposeError, ReadError};
 const LOG: &str = include_str!("../../../tests/compat/level-1/raft-log.hex");
 const LOG_2: &str = include_str!("../../../tests/compat/level-2/raft-log.hex");
 const LOG_3: &str = include_str!("../../../tests/compat/level-3/raft-log.hex");
-const LOG_ENTRIES: &str = include_str!("../../../tests/compat/level-3/types/log-entry.hex");
-const SNAPSHOT_METAS: &str = include_str!("../../../tests/compat/level-3/types/snapshot-meta.hex");
+const LOG_4: &str = include_str!("../../../tests/compat/level-4/raft-log.hex");
 const MESSAGES: &str = include_str!("../../../tests/compat/level-1/central-messages.hex");
 
 #[test]
 fn released_log_records_encode_to_the_same_bytes() {
-    for (kind, bytes) in records(LOG).chain(records(LOG_2)).chain(records(LOG_3)) {
+    for (kind, bytes) in [LOG, LOG_2, LOG_3, LOG_4].into_iter().flat_map(records) {
         let reencoded = match kind {
             "1" => reencode::<NodeId>(&bytes),
             "2" => reencode::<Vote>(&bytes),
@@ -55,7 +54,7 @@ fn messages_between_central_nodes_keep_their_bytes() {
 
 /// Raft's requests have no member above level 1, and are in [`MESSAGES`].
 #[test]
-fn messages_between_central_nodes_keep_their_format_of_level_3() {
+fn messages_between_central_nodes_keep_their_released_formats() {
     check::<RaftResponse<StreamAppendResult<Types>>>(3, "raft-append-reply");
     check::<RaftResponse<VoteResponse<Types>>>(3, "raft-vote-reply");
     check::<RaftResponse<SnapshotResponse<Types>>>(3, "raft-snapshot-reply");
@@ -64,10 +63,10 @@ fn messages_between_central_nodes_keep_their_format_of_level_3() {
 }
 
 #[test]
-fn commands_snapshots_and_files_keep_their_format_of_level_3() {
-    check_with_voter::<LogEntry>(LOG_ENTRIES, 0x09);
+fn commands_snapshots_and_files_keep_their_released_formats() {
+    check_with_voter::<LogEntry>("log-entry", 0x09);
     check::<CommandEntry>(3, "command-entry");
-    check_with_voter::<SnapshotMeta>(SNAPSHOT_METAS, 0x06);
+    check_with_voter::<SnapshotMeta>("snapshot-meta", 0x06);
     check::<ReplicatedState>(3, "replicated-state");
     check::<Vec<AuditEntry>>(3, "backup-audit-chunk");
     check::<(Vec<RevisionRange>, Vec<EntryReceipts>)>(3, "usage-pending");
@@ -94,10 +93,13 @@ fn mutated_entries_and_audit_messages_are_refused_or_read_back() {
 
 /// One generated sample has a voter without an address, which openraft has never stored and does not decode. That
 /// voter, whose id ends in the byte `voter`, takes the id of the sample's only node.
-fn check_with_voter<T: Serialize + DeserializeOwned>(lines: &str, voter: u8) {
+fn check_with_voter<T: Serialize + DeserializeOwned>(name: &str, voter: u8) {
     let [voter, node] = [voter, voter + 1].map(|id| format!("fd{id:02x}00000001000000"));
-    assert_eq!(lines.matches(&voter).count(), 1);
-    verify::<T>(3, &lines.replace(&voter, &node)).unwrap();
+    for level in 3..=RELEASED_LEVEL {
+        let lines = samples::<T>(level, name);
+        assert_eq!(lines.matches(&voter).count(), 1);
+        verify::<T>(level, &lines.replace(&voter, &node)).unwrap();
+    }
 }
 
 fn raft_messages() -> Vec<String> {

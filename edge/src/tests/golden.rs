@@ -12,6 +12,7 @@ fn released_journal_records_keep_their_bytes() {
     check::<edge_core::wallet::JournalRecord>(include_str!("../../../tests/compat/level-1/journal.hex"));
     check::<edge_core::wallet::JournalRecord>(include_str!("../../../tests/compat/level-2/journal.hex"));
     check::<edge_core::wallet::JournalRecord>(include_str!("../../../tests/compat/level-3/journal.hex"));
+    check::<edge_core::wallet::JournalRecord>(include_str!("../../../tests/compat/level-4/journal.hex"));
 }
 
 #[test]
@@ -19,9 +20,14 @@ fn released_spool_records_keep_their_bytes() {
     check::<SpoolEntry>(include_str!("../../../tests/compat/level-1/spool.hex"));
     check::<SpoolEntry>(include_str!("../../../tests/compat/level-2/spool.hex"));
     // From level 3 on, the spool writes at the level in force, also where a lower one would do.
-    for bytes in records(include_str!("../../../tests/compat/level-3/spool.hex")) {
+    check_spool(3, include_str!("../../../tests/compat/level-3/spool.hex"));
+    check_spool(4, include_str!("../../../tests/compat/level-4/spool.hex"));
+}
+
+fn check_spool(level: u16, lines: &str) {
+    for bytes in records(lines) {
         let mut encoded = Vec::new();
-        codec::append(&mut encoded, &codec::decode::<SpoolEntry>(&bytes).unwrap(), 3..=3).unwrap();
+        codec::append(&mut encoded, &codec::decode::<SpoolEntry>(&bytes).unwrap(), level..=level).unwrap();
         assert_eq!(encoded, bytes);
     }
 }

@@ -4,7 +4,7 @@
 //! the number of its fields and variants, and `POSITION:NAME` for each of them that no earlier line has. These reveal the
 //! changes that leave the bytes valid, such as another order among fields of one type.
 //!
-//! `RECORD_GOLDEN=1` writes the missing files. Use it only at the commit of a release, whose newest level is the file's.
+//! At a release, raise [`RELEASED_LEVEL`], and `RECORD_GOLDEN=1` writes the missing files. No type may have a member of a higher level yet.
 
 #![expect(clippy::disallowed_methods, reason = "tests read and add to the project's own files")]
 #![expect(clippy::unwrap_in_result, reason = "a failure here is the failure of the test that called")]
@@ -21,14 +21,28 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use wire::codec;
 
-/// Asserts that `T` still has the format of the file `name` of `level`.
-pub fn check<T: Serialize + DeserializeOwned>(level: u16, name: &str) {
-    let lines = read(level, &format!("{name}.hex"), &|| record::<T>(level));
-    verify::<T>(level, &lines).unwrap_or_else(|error| panic!("{name}.hex: {error}"));
+/// The newest format level of the last release.
+pub const RELEASED_LEVEL: u16 = 4;
+
+/// Asserts that `T` still has the format of the file `name`, at each released level from `first_level` on.
+pub fn check<T: Serialize + DeserializeOwned>(first_level: u16, name: &str) {
+    for level in first_level..=RELEASED_LEVEL {
+        verify::<T>(level, &samples::<T>(level, name))
+            .unwrap_or_else(|error| panic!("{name}.hex of level {level}: {error}"));
+    }
+}
+
+/// The lines of the file `name` of `level`.
+pub fn samples<T: Serialize + DeserializeOwned>(level: u16, name: &str) -> String {
+    read(level, &format!("{name}.hex"), &|| record::<T>(level))
 }
 
 /// As [`check`], for a type that nodes exchange as JSON. Each sample is read, and written with at least its fields.
-pub fn check_json<T: Serialize + DeserializeOwned>(level: u16, name: &str) {
+pub fn check_json<T: Serialize + DeserializeOwned>(first_level: u16, name: &str) {
+    (first_level..=RELEASED_LEVEL).for_each(|level| check_json_at::<T>(level, name));
+}
+
+fn check_json_at<T: Serialize + DeserializeOwned>(level: u16, name: &str) {
     let line = |sample: &T| serde_json::to_string(sample).unwrap() + "\n";
     let record = || sampler::samples::<T>(level).iter().map(line).collect::<String>();
     for recorded in read(level, &format!("{name}.jsonl"), &record).lines() {

@@ -83,6 +83,11 @@ fn the_state_in_a_snapshot_of_level_3_encodes_to_the_same_bytes() {
     assert_eq!(reencoded_state(3).catalog().keys.len(), 9);
 }
 
+#[test]
+fn the_state_in_a_snapshot_of_level_4_encodes_to_the_same_bytes() {
+    assert_eq!(reencoded_state(4).catalog().keys.len(), 10);
+}
+
 /// Decodes the state in a frozen snapshot, and asserts that it encodes to the same bytes.
 fn reencoded_state(level: u16) -> ReplicatedState {
     let snapshot = mesh::unpacked(&frozen(level, "data.tar.gz"), "data/central-eu/state.snapshot");

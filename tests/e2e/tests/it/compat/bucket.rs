@@ -1,4 +1,4 @@
-//! A current edge serves the objects that an edge of release 0.3 left in its bucket.
+//! A current edge serves the objects that an edge of a release left in its bucket.
 
 use std::sync::Arc;
 
@@ -16,14 +16,23 @@ const OTHER_TENANTS_KEY: &str = "sk-compat-crashed-00000000000000000";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_reads_the_bucket_of_level_3_and_ends_its_batch() {
-    let expected = read_json(3, "bucket.json");
+    read_bucket(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_edge_reads_the_bucket_of_level_4_and_ends_its_batch() {
+    read_bucket(4).await;
+}
+
+async fn read_bucket(level: u16) {
+    let expected = read_json(level, "bucket.json");
     let ended = &expected["resumed"]["batch"];
     let host = Host::real();
     let bucket =
-        frozen_bucket(&host, host.wall().as_millis() - ended["created_at"].as_u64().unwrap() * 1_000);
+        frozen_bucket(&host, level, host.wall().as_millis() - ended["created_at"].as_u64().unwrap() * 1_000);
     let store = TestServer::start(&host, TestBucket::handler(&bucket, &host)).await;
     let provider = start_upstream().await;
-    let mesh = start_mesh(&store.url(), &provider.url());
+    let mesh = start_mesh(level, &store.url(), &provider.url());
     let client = mesh.client();
     let url = mesh.url("eu");
     until("the bucket", async || {
@@ -54,8 +63,8 @@ async fn an_edge_reads_the_bucket_of_level_3_and_ends_its_batch() {
 }
 
 /// The frozen objects, made `by_ms` younger.
-fn frozen_bucket(host: &Host, by_ms: u64) -> Arc<Lock<TestBucket>> {
-    let archive = frozen(3, "bucket.tar.gz");
+fn frozen_bucket(host: &Host, level: u16, by_ms: u64) -> Arc<Lock<TestBucket>> {
+    let archive = frozen(level, "bucket.tar.gz");
     let mut bucket = TestBucket::default();
     for key in mesh::entries(&archive) {
         let object = refresh::bucket_object(&key, mesh::unpacked(&archive, &key), by_ms);
@@ -65,12 +74,12 @@ fn frozen_bucket(host: &Host, by_ms: u64) -> Arc<Lock<TestBucket>> {
 }
 
 /// A new mesh with the recorded configuration, whose edge in `eu` has the bucket at `store`.
-fn start_mesh(store: &str, provider: &str) -> Mesh {
+fn start_mesh(level: u16, store: &str, provider: &str) -> Mesh {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let catalog = mesh.dir().join("catalog.yaml");
     mesh::rewrite(
         &catalog,
-        &mesh::text(&frozen(3, "bucket.yaml")).replace("http://127.0.52.1:18200", provider),
+        &mesh::text(&frozen(level, "bucket.yaml")).replace("http://127.0.52.1:18200", provider),
     );
     mesh.operate(&["apply", "--prune", "-f", catalog.to_str().unwrap()]).unwrap();
     let credential = mesh.dir().join("bucket-credential");

@@ -64,12 +64,16 @@ pub(super) fn bucket_object(key: &str, object: Vec<u8>, by_ms: u64) -> Vec<u8> {
     match key.split('/').nth(2).unwrap() {
         "objects" => stored_entry(&object, by_ms),
         "responses" | "ids" => {
-            let mut decoded: BucketRecord = codec::decode_state(&object).unwrap();
-            assert_eq!(codec::encode_state(&decoded).unwrap(), object);
+            // From level 4 on, a checksum comes first.
+            let is_checked = with_checksum(&object[4..]) == object;
+            let encoded = if is_checked { &object[4..] } else { &object };
+            let mut decoded: BucketRecord = codec::decode_state(encoded).unwrap();
+            assert_eq!(codec::encode_state(&decoded).unwrap(), encoded);
             if let BucketRecord::Record { used, .. } = &mut decoded {
                 *used = used.plus(Duration::from_millis(by_ms));
             }
-            codec::encode_state(&decoded).unwrap()
+            let encoded = codec::encode_state(&decoded).unwrap();
+            if is_checked { with_checksum(&encoded) } else { encoded }
         }
         _timeless => object,
     }
@@ -105,8 +109,11 @@ fn stored_entry(entry: &[u8], by_ms: u64) -> Vec<u8> {
 }
 
 fn record_file(record: &StoreRecord) -> Vec<u8> {
-    let encoded = codec::encode_state(record).unwrap();
-    [crc32c::crc32c(&encoded).to_le_bytes().as_slice(), &encoded].concat()
+    with_checksum(&codec::encode_state(record).unwrap())
+}
+
+fn with_checksum(encoded: &[u8]) -> Vec<u8> {
+    [crc32c::crc32c(encoded).to_le_bytes().as_slice(), encoded].concat()
 }
 
 /// Reads and removes the files of a directory.

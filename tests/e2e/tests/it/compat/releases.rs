@@ -24,6 +24,11 @@ async fn central_and_a_killed_edge_open_all_of_their_data_of_level_3() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn central_and_a_killed_edge_open_all_of_their_data_of_level_4() {
+    open_data(4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_level_2_restores_the_catalog_audit_log_ledger_and_usage() {
     restore_backup(2).await;
 }
@@ -31,6 +36,11 @@ async fn a_backup_of_level_2_restores_the_catalog_audit_log_ledger_and_usage() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_level_3_restores_the_catalog_audit_log_ledger_and_usage() {
     restore_backup(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_level_4_restores_the_catalog_audit_log_ledger_and_usage() {
+    restore_backup(4).await;
 }
 
 async fn open_data(level: u16) {

@@ -1,4 +1,4 @@
-//! A current central node reads the usage that release 0.3 kept outside SQLite.
+//! A current central node reads the usage that releases kept outside SQLite.
 
 use runtime::Host;
 use serde_json::json;
@@ -11,35 +11,52 @@ use super::{
     wait_for_receipts,
 };
 
-/// The database of the frozen tables.
-const DATABASE: &str = "compat_level_3";
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn receipts_that_are_only_in_usage_pending_of_level_3_reach_the_store() {
+    store_pending(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn receipts_that_are_only_in_usage_pending_of_level_4_reach_the_store() {
+    store_pending(4).await;
+}
+
+async fn store_pending(level: u16) {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    mesh.replace_data(&frozen(3, "pending.tar.gz"));
+    mesh.replace_data(&frozen(level, "pending.tar.gz"));
     let file = mesh.dir().join("mesh/data/central-eu/usage.pending");
     let host = Host::real();
     assert!(host.disk().read(&file).await.is_ok());
 
     restart_central(&mut mesh);
 
-    wait_for_receipts(&mesh, &read_json(3, "expected.json")["pending"]).await;
+    wait_for_receipts(&mesh, &read_json(level, "expected.json")["pending"]).await;
     until("the removal of the file", async || host.disk().read(&file).await.err()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a ClickHouse server"]
 async fn at_clickhouse_the_tables_of_level_3_give_the_same_usage_and_take_new_receipts() {
-    let expected = &read_json(3, "expected.json")["clickhouse"];
+    read_tables(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a ClickHouse server"]
+async fn at_clickhouse_the_tables_of_level_4_give_the_same_usage_and_take_new_receipts() {
+    read_tables(4).await;
+}
+
+async fn read_tables(level: u16) {
+    let database = format!("compat_level_{level}");
+    let expected = &read_json(level, "expected.json")["clickhouse"];
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let archive = frozen(3, "clickhouse.tar.gz");
+    let archive = frozen(level, "clickhouse.tar.gz");
     mesh.replace_data(&archive);
     let server = Server { client: mesh.client(), url: mesh::clickhouse_url() };
-    server.load(&archive).await;
+    server.load(&database, &archive).await;
     let config = mesh.node("central-eu").config.clone();
     let usage =
-        format!("[usage.clickhouse]\nurl = \"{}\"\ndatabase = \"{DATABASE}\"\nexport = true\n", server.url);
+        format!("[usage.clickhouse]\nurl = \"{}\"\ndatabase = \"{database}\"\nexport = true\n", server.url);
     let retention = LONGEST_RETENTION.replace("[usage]\n", "[usage]\nstore = \"clickhouse\"\n");
     mesh::rewrite(&config, &(mesh::text(&config) + &retention + &usage));
 
@@ -67,7 +84,7 @@ async fn at_clickhouse_the_tables_of_level_3_give_the_same_usage_and_take_new_re
     })
     .await;
     for table in ["portolan_receipts_store", "portolan_receipts"] {
-        let count = |condition| format!("SELECT count() FROM {DATABASE}.{table} FINAL WHERE {condition}");
+        let count = |condition| format!("SELECT count() FROM {database}.{table} FINAL WHERE {condition}");
         until(table, async || (server.run(count("model = 'later'")).await != "0").then_some(())).await;
         assert_eq!(server.run(count("day < toDate('2025-07-01')")).await, expected["exported"].to_string());
     }
@@ -80,16 +97,16 @@ struct Server {
 
 impl Server {
     /// Creates the archived tables and views anew, and inserts their rows.
-    async fn load(&self, archive: &std::path::Path) {
-        self.run(format!("DROP DATABASE IF EXISTS {DATABASE}")).await;
-        self.run(format!("CREATE DATABASE {DATABASE}")).await;
+    async fn load(&self, database: &str, archive: &std::path::Path) {
+        self.run(format!("DROP DATABASE IF EXISTS {database}")).await;
+        self.run(format!("CREATE DATABASE {database}")).await;
         let entries = mesh::entries(archive);
         for statement in entries.iter().filter(|name| name.ends_with(".sql")) {
             self.run(mesh::unpacked(archive, statement)).await;
         }
         for rows in &entries {
             if let Some(table) = rows.strip_circumfix("clickhouse/", ".rows") {
-                let insert = format!("INSERT INTO {DATABASE}.{table} FORMAT RowBinary\n");
+                let insert = format!("INSERT INTO {database}.{table} FORMAT RowBinary\n");
                 self.run([insert.into_bytes(), mesh::unpacked(archive, rows)].concat()).await;
             }
         }

@@ -1,4 +1,4 @@
-//! Every message that an edge sends or receives, and every file that it encodes, keeps its format of level 3. Types that
+//! Every message that an edge sends or receives, and every file that it encodes, keeps its released formats. Types that
 //! are private to a module are checked there. Requests and replies of plain strings, numbers and booleans are left out.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use test_kit::golden::{check, check_json};
 use wire::{
     acme, blocks, call, capture, clock, control, credentials, edge_query, explain, feedback, health,
     idempotency, identity, ledger, limits, playground, recovery, refusal, regions, registration, responses,
-    siblings, spend, stored, verification,
+    siblings, spend, stored, transfers, verification,
 };
 
 #[test]
@@ -81,6 +81,7 @@ fn the_messages_between_edges_keep_their_format() {
     check::<stored::HandoverMessage>(3, "handover-message");
     check::<Vec<crate::pipeline::store::durability::UsedRecord>>(3, "handover-records");
     check::<siblings::SiblingQuery>(3, "sibling-query");
+    check::<Vec<transfers::GivenCredit>>(4, "given-credit");
 }
 
 #[test]
@@ -104,6 +105,9 @@ fn the_files_and_the_objects_in_a_bucket_keep_their_format() {
     check::<responses::StoreRecord>(3, "store-record");
     check::<responses::BucketRecord>(3, "bucket-record");
     check::<BTreeMap<u128, WallMs>>(3, "bucket-uses");
+    check::<crate::pipeline::background::suspension::SuspendedResponse>(4, "suspended-response");
+    check::<zone::announced::AnnouncedEdges>(4, "announced-edges");
+    check::<mesh::join::MachineInvitation>(4, "machine-invitation");
 }
 
 #[test]

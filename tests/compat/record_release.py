@@ -1,10 +1,10 @@
-"""Freezes what release 0.3 writes, into a new directory. Needs Debian's `faketime`; installs SeaweedFS and ClickHouse.
+"""Freezes what a release from 0.3 on writes, into a new directory. Needs Debian's `faketime`; installs SeaweedFS and ClickHouse.
 
-    PYTHONPATH=tests/bench python3 tests/compat/record_level_3.py path/to/portolan OUT [mesh|bucket]
+    PYTHONPATH=tests/bench python3 tests/compat/record_release.py path/to/portolan LEVEL OUT [mesh|bucket]
 
-The part `mesh` takes the steps of `record_level_2.py`, with `level-3/catalog.yaml` added and the features of 0.3 in
-use. The same central node then saves `usage.pending`, and moves its usage to ClickHouse. The part `bucket` uses the
-real clock, because the store checks the time of each signature.
+The part `mesh` takes the steps of `record_level_2.py`, with the `catalog.yaml` of each level up to the release's added,
+and their features in use. The same central node then saves `usage.pending`, and moves its usage to ClickHouse.
+The part `bucket` uses the real clock, because the store checks the time of each signature.
 """
 
 import argparse
@@ -31,12 +31,21 @@ from harness.mesh import Node, request
 from harness.seaweedfs import SeaweedFS
 from harness.web import Json
 
-SOURCES = Path(__file__).with_name("level-3")
 MASKED = "sk-compat-masked-000000000000000000"
-NOT_EXPORTED = level_2.NOT_EXPORTED | {"sign_in.client_secret"}
+NOT_EXPORTED = level_2.NOT_EXPORTED | {
+    *("sign_in.client_secret", "serving.placement.credential", "model.catalogue_entries"),
+    *("integration.webhook.url", "integration.webhook.secret", "integration.acme.external_key"),
+    *("integration.kafka.sasl.password", "integration.clickhouse.password"),
+    # Always refused; and at its default beside `authorities`, in the only such integration.
+    *("serving.placement.discover", "integration.kafka.tls"),
+}
 KEY_KINDS = {"data", "ids", "leases", "objects", "owners", "responses", "tenants", "uses"}
 """Of the keys in a bucket. An edge also writes to `probes`, but deletes that object at once."""
-DATABASE = "compat_level_3"
+
+
+def source(level: int, name: str) -> str:
+    """The path of a configuration file of `level`."""
+    return str(Path(__file__).with_name(f"level-{level}") / name)
 
 
 def send(edge: Node, key: str, path: str, body: Json | bytes | None = None, **headers: str) -> Json:
@@ -135,22 +144,23 @@ def record_pending(mesh: Cluster, central: Node, edge: Node, out: Path) -> Json:
     return {"pending": mesh.query(*listing)["receipts"]}
 
 
-def record_clickhouse(mesh: Cluster, central: Node, edge: Node, server: ClickHouse, out: Path) -> Json:
+def record_clickhouse(mesh: Cluster, central: Node, edge: Node, server: ClickHouse, level: int, out: Path) -> Json:
     """Archives central after a migration, and the statement and rows of each table of the store and of the export."""
-    server.sql(f"CREATE DATABASE {DATABASE}")
+    database = f"compat_level_{level}"
+    server.sql(f"CREATE DATABASE {database}")
     mesh.stop(central, signal.SIGTERM)
-    table = f'url = "{server.url}"\ndatabase = "{DATABASE}"\nexport = true\n'
+    table = f'url = "{server.url}"\ndatabase = "{database}"\nexport = true\n'
     append_config(central, f'[usage]\nstore = "clickhouse"\n[usage.clickhouse]\n{table}')
     mesh.start(central)
     wait_until_in_use(mesh)
 
     def count(table: str) -> int:
-        return int(server.sql(f"SELECT uniqExact(request) FROM {DATABASE}.{table}"))
+        return int(server.sql(f"SELECT uniqExact(request) FROM {database}.{table}"))
 
     # Only receipts that are staged leave rows in the inbox.
     def stage() -> bool:
         call(edge, MASKED, "local", "staged", x_portolan_tags="job:staged", x_portolan_user="user-4")
-        return server.sql(f"SELECT count() FROM {DATABASE}.portolan_receipts_inbox") != "0"
+        return server.sql(f"SELECT count() FROM {database}.portolan_receipts_inbox") != "0"
 
     wait_for("a staged receipt", stage, poll_s=2)
     mesh.stop(edge, signal.SIGTERM)
@@ -162,12 +172,12 @@ def record_clickhouse(mesh: Cluster, central: Node, edge: Node, server: ClickHou
     wait_for("the export", lambda: count("portolan_receipts") == count("portolan_receipts_store"), poll_s=1)
     mesh.stop(central, signal.SIGTERM)
     (directory := mesh.data / "clickhouse").mkdir()
-    tables = server.sql(f"SELECT name FROM system.tables WHERE database = '{DATABASE}' ORDER BY name").split()
+    tables = server.sql(f"SELECT name FROM system.tables WHERE database = '{database}' ORDER BY name").split()
     for name in tables:
-        statement = server.sql(f"SHOW CREATE TABLE {DATABASE}.{name} FORMAT TabSeparatedRaw")
+        statement = server.sql(f"SHOW CREATE TABLE {database}.{name} FORMAT TabSeparatedRaw")
         (directory / f"{name}.sql").write_text(statement + "\n")
         if statement.startswith("CREATE TABLE"):
-            status, rows = post(server.url, f"SELECT * FROM {DATABASE}.{name} FORMAT RowBinary".encode())
+            status, rows = post(server.url, f"SELECT * FROM {database}.{name} FORMAT RowBinary".encode())
             if status != 200 or not rows:
                 raise RuntimeError(f"{name} has no rows: {status} {rows!r}")
             (directory / f"{name}.rows").write_bytes(rows)
@@ -175,7 +185,7 @@ def record_clickhouse(mesh: Cluster, central: Node, edge: Node, server: ClickHou
     return {"clickhouse": expected | {"tables": tables, "exported": count("portolan_receipts")}}
 
 
-def record_mesh(binary: str, out: Path) -> None:
+def record_mesh(binary: str, level: int, out: Path) -> None:
     """Writes all but the bucket."""
     with ClickHouse("debian") as server:
         level_2.set_clock(level_2.BEGINNING)
@@ -184,7 +194,8 @@ def record_mesh(binary: str, out: Path) -> None:
             level_2.shrink(mesh, central)
             level_2.start(mesh, central, edge)
             mesh.operate("apply", "--prune", "-f", str(level_2.CATALOG))
-            mesh.operate("apply", "-f", str(SOURCES / "catalog.yaml"))
+            for added in range(3, level + 1):
+                mesh.operate("apply", "-f", source(added, "catalog.yaml"))
             use_features(mesh, edge, "early")
             level_2.fill_state(mesh, edge)
             level_2.advance_clock(mesh, central, edge)
@@ -196,7 +207,7 @@ def record_mesh(binary: str, out: Path) -> None:
             level_2.archive(mesh, out)
             expected |= level_2.recover(mesh, central, edge)
             expected |= record_pending(mesh, central, edge, out)
-            expected |= record_clickhouse(mesh, central, edge, server, out)
+            expected |= record_clickhouse(mesh, central, edge, server, level, out)
             (out / "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
 
 
@@ -217,7 +228,7 @@ def write_bucket(store: SeaweedFS, to: Path) -> None:
             archive.addfile(entry, BytesIO(body))
 
 
-def record_bucket(binary: str, out: Path) -> None:
+def record_bucket(binary: str, level: int, out: Path) -> None:
     """Writes the bucket of an edge that was killed while it cancelled a batch."""
     with Cluster(binary) as mesh, SeaweedFS(mesh.home / "seaweedfs") as store:
         edge = mesh.nodes["edge-eu"]
@@ -226,7 +237,7 @@ def record_bucket(binary: str, out: Path) -> None:
             mesh.start(edge)
             wait_for("the edge", lambda: request(edge, ACME, "/v1/files")[0] == 200, poll_s=0.2)
 
-        mesh.operate("apply", "--prune", "-f", str(SOURCES / "bucket.yaml"))
+        mesh.operate("apply", "--prune", "-f", source(level, "bucket.yaml"))
         mesh.stop(edge, signal.SIGTERM)
         append_config(edge, store.edge_table("eu"))
         start()
@@ -252,16 +263,17 @@ def main() -> None:
     """Records into a directory that must not exist: frozen files are never replaced."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binary", help="the executable of the release")
+    parser.add_argument("level", type=int, help="its newest format level")
     parser.add_argument("out", type=Path, help="the directory to create")
     parser.add_argument("part", nargs="?", choices=("mesh", "bucket"), help="record only this part")
     arguments = parser.parse_args()
     arguments.out.mkdir()
     threading.Thread(target=ThreadingHTTPServer(level_2.MOCK, Mock).serve_forever, daemon=True).start()
     if arguments.part != "mesh":
-        record_bucket(arguments.binary, arguments.out)
+        record_bucket(arguments.binary, arguments.level, arguments.out)
         Mock.stalled.clear()
     if arguments.part != "bucket":
-        record_mesh(arguments.binary, arguments.out)
+        record_mesh(arguments.binary, arguments.level, arguments.out)
 
 
 if __name__ == "__main__":
