@@ -376,6 +376,32 @@ async fn a_rule_follows_the_remaining_budget() {
 }
 
 #[tokio::test]
+async fn a_denial_names_the_field_that_the_request_lacks() {
+    let rules = r#"rules: [
+        {name: debug, when: 'request.headers["x-debug"] == "1"', deny: No debugging.},
+        {name: team, when: 'request.headers["x-team"] != "research"', deny: Only research.},
+        {name: free, when: 'caller.labels.plan == "free"', rules: [{name: late, when: '"x-late" in request.headers', deny: Pay.}]}]"#;
+    let setup = Setup::start(rules, |_| {}).await;
+    let research = ("x-team", "research");
+    for (headers, message) in [
+        (
+            &[][..],
+            r#"team denies this request, because request.headers["x-team"] is missing: Only research."#,
+        ),
+        (&[("x-team", "sales")], "team denies this request: Only research."),
+        (
+            &[research, ("x-late", "1")],
+            r#"late denies this request, because caller.labels["plan"] is missing: Pay."#,
+        ),
+    ] {
+        let denied = setup.post(PATH, REQUESTS[0].1, headers).await;
+        assert_eq!(denied.json()["error"]["message"], format!("The routing rule {message}"));
+    }
+    assert!(setup.server.requests().is_empty());
+    assert_eq!(setup.served(&[research]).await, "cheap");
+}
+
+#[tokio::test]
 async fn an_edge_that_cannot_compile_a_rule_skips_it_only_if_that_is_allowed() {
     for (action, expected) in [
         ("targets: [spare], exceptions: [next_rule]", Some("good")),

@@ -32,6 +32,9 @@ pub(crate) enum Field {
     Body(String),
 }
 
+/// Selects fields.
+pub(crate) type FieldFilter = fn(&Field) -> bool;
+
 impl Field {
     /// Whether the field is the same for all calls of a key.
     pub(crate) const fn is_of_key(&self) -> bool {
@@ -40,6 +43,26 @@ impl Field {
             Self::Variable(Variable::Tenant | Variable::App | Variable::Key | Variable::Environment)
                 | Self::Entry(MapVariable::Labels, _)
         )
+    }
+
+    /// Whether a client decides to send the field, and so could give it any value.
+    pub(crate) const fn is_of_client(&self) -> bool {
+        matches!(
+            self,
+            Self::Variable(Variable::Scenario | Variable::MaxTokens)
+                | Self::Entry(MapVariable::Headers | MapVariable::Query, _)
+                | Self::Body(_)
+        )
+    }
+
+    /// Whether the client or the caller's description may lack the field.
+    pub(crate) const fn is_optional(&self) -> bool {
+        self.is_of_client()
+            || matches!(
+                self,
+                Self::Variable(Variable::Environment | Variable::Country)
+                    | Self::Entry(MapVariable::Labels, _)
+            )
     }
 
     /// Whether the field depends on the rule's time zone.
@@ -166,6 +189,13 @@ impl Condition {
     #[must_use]
     pub fn reads_environment(&self) -> bool {
         self.root.reads(&|field| matches!(field, Field::Variable(Variable::Environment)))
+    }
+
+    /// Whether the error is a missing variable that describes no caller: a budget, or one that an example leaves out.
+    pub(crate) fn lacks_only_context(&self, error: EvalError) -> bool {
+        let EvalError::Missing(index) = error else { return false };
+        let variable = self.fields.get(usize::from(index)).and_then(|name| Variable::named(name));
+        variable.is_some_and(|variable| !Field::Variable(variable).is_optional())
     }
 
     /// Describes an error of this condition. The text holds nothing from the call.

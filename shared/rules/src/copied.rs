@@ -38,7 +38,9 @@ impl CopiedFacts {
                     continue;
                 }
                 // Only the body has such values.
-                Some(Value::Null | Value::JsonArray(_) | Value::JsonObject(_)) | None => continue,
+                Some(Value::Null | Value::JsonArray(_) | Value::JsonObject(_) | Value::Absent) | None => {
+                    continue;
+                }
             };
             copy.scalars.insert(field.clone(), scalar);
         }

@@ -10,7 +10,7 @@ use base::WallMs;
 use wire::calendar::BudgetTimeZone;
 
 use crate::body::{self, MemberCache};
-use crate::condition::{Condition, Field, Node, Quantifier};
+use crate::condition::{Condition, Field, FieldFilter, Node, Quantifier};
 use crate::field_cache::FieldCache;
 use crate::operators::{Comparison, for_each_element};
 use crate::value::{EvalError, Value};
@@ -41,6 +41,11 @@ pub trait Facts {
 
     /// The call's arrival time.
     fn time(&self) -> Option<WallMs>;
+
+    /// Whether the facts leave out fields that the call has, so that no rule matches because one is missing.
+    fn hides_fields(&self) -> bool {
+        false
+    }
 }
 
 /// The state that the conditions of one call share.
@@ -56,7 +61,9 @@ pub(crate) struct Evaluator<'a> {
     local_time: Cell<Option<(usize, u64)>>,
     work: Cell<usize>,
     /// Set if the facts are those of a key or a tenant, and of no particular call: the fields that they decide.
-    known: Option<fn(&Field) -> bool>,
+    known: Option<FieldFilter>,
+    /// Set while missing fields count as empty: the fields that do.
+    empty_if_missing: Cell<Option<FieldFilter>>,
 }
 
 /// The inputs that differ between conditions, or within one.
@@ -77,17 +84,40 @@ impl<'a> Evaluator<'a> {
             local_time: Cell::new(None),
             work: Cell::new(0),
             known: None,
+            empty_if_missing: Cell::new(None),
         }
     }
 
     /// An evaluator that knows only what many calls share. A result that depends on anything else is
     /// [`EvalError::Limit`], which outranks other errors.
-    pub(crate) fn partial(facts: &'a dyn Facts, known: fn(&Field) -> bool, slots: usize) -> Self {
+    pub(crate) fn partial(facts: &'a dyn Facts, known: FieldFilter, slots: usize) -> Self {
         Self { known: Some(known), ..Self::new(facts, &[], slots) }
     }
 
     pub(crate) fn holds(&self, condition: &Condition, zone: &BudgetTimeZone) -> Result<bool, EvalError> {
         self.test(&condition.root, Scope { zone, element: None })
+    }
+
+    /// As [`Self::holds`], with [`Value::Absent`] for the missing ones among `fields`.
+    pub(crate) fn holds_with_empty(
+        &self,
+        condition: &Condition,
+        zone: &BudgetTimeZone,
+        fields: FieldFilter,
+    ) -> Result<bool, EvalError> {
+        self.empty_if_missing.set(Some(fields));
+        let verdict = self.holds(condition, zone);
+        self.empty_if_missing.set(None);
+        verdict
+    }
+
+    /// The value of a `node` whose lookup has failed.
+    #[cold]
+    fn absent(&self, node: &Node, error: EvalError) -> Result<&'static Value<'static>, EvalError> {
+        let is_empty = |fields: FieldFilter| !node.reads(&|field| !fields(field));
+        let is_absent =
+            matches!(error, EvalError::Missing(_)) && self.empty_if_missing.get().is_some_and(is_empty);
+        if is_absent { Ok(&Value::Absent) } else { Err(error) }
     }
 
     /// Evaluates a node whose result is a bool, without building a value for it.
@@ -102,6 +132,7 @@ impl<'a> Evaluator<'a> {
             Node::Has(field) => Ok(self.field(field, scope)?.is_some()),
             Node::HasMember(object, name) => match self.value(object, scope)? {
                 Value::JsonObject(object) => Ok(self.nested_members.get(object, name)?.is_some()),
+                Value::Absent => Ok(false),
                 _no_object => Err(EvalError::Type),
             },
             Node::Matches(text, pattern) => {
@@ -132,7 +163,8 @@ impl<'a> Evaluator<'a> {
         storage: &'v mut Option<Value<'s>>,
     ) -> Result<&'v Value<'s>, EvalError> {
         let value = if let Node::Cached(cached) = node {
-            self.fields.value(cached, || self.lookup(&cached.source, scope))?
+            let found = self.fields.value(cached, || self.lookup(&cached.source, scope));
+            found.or_else(|error| self.absent(node, error))?
         } else if let (Node::Element, Some(element)) = (node, scope.element) {
             element
         } else if let Node::Constant(constant) = node {
@@ -166,7 +198,10 @@ impl<'a> Evaluator<'a> {
             Node::Constant(value) => value.borrowed(),
             Node::List(elements) => Value::List(elements),
             Node::Field(field, _index) if self.is_unknown(field) => return Err(EvalError::Limit),
-            Node::Field(field, index) => self.field(field, scope)?.ok_or(EvalError::Missing(*index))?,
+            Node::Field(field, index) => match self.field(field, scope)? {
+                Some(value) => value,
+                None => self.absent(node, EvalError::Missing(*index))?.borrowed(),
+            },
             _other => self.computed(node, scope)?,
         };
         // Each value is read at most once more, by the operator that takes it.
@@ -179,7 +214,8 @@ impl<'a> Evaluator<'a> {
     fn computed<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<Value<'s>, EvalError> {
         match node {
             Node::Cached(cached) => {
-                Ok(self.fields.value(cached, || self.lookup(&cached.source, scope))?.borrowed())
+                let found = self.fields.value(cached, || self.lookup(&cached.source, scope));
+                Ok(found.or_else(|error| self.absent(node, error))?.borrowed())
             }
             Node::Element => Ok(scope.element.ok_or(EvalError::Invalid)?.borrowed()),
             Node::Index(operands, index) => {
@@ -189,7 +225,7 @@ impl<'a> Evaluator<'a> {
                     &self.value(key, scope)?,
                     &self.nested_members,
                 )?;
-                found.ok_or(EvalError::Missing(*index))
+                found.map_or_else(|| self.absent(node, EvalError::Missing(*index)).cloned(), Ok)
             }
             Node::Conditional(operands) => {
                 let [test, then, otherwise] = &**operands;
@@ -382,6 +418,7 @@ fn element_at<'s>(
         (Value::List(elements), Value::Int(index)) => {
             return Ok(usize::try_from(*index).ok().and_then(|at| elements.get(at)).map(Value::borrowed));
         }
+        (Value::Absent, _any) => None,
         _wrong_types => return Err(EvalError::Type),
     };
     text.map(body::value).transpose()

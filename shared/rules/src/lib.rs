@@ -25,6 +25,8 @@ pub use copied::CopiedFacts;
 pub use evaluate::Facts;
 pub use example::{ExampleFacts, TIME};
 pub use parameters::Parameter;
-pub use set::{CompiledRule, MAX_NESTING, MAX_ROUTE_COST, MAX_RULES, RuleSet, Verdict, effective_rules};
+pub use set::{
+    CompiledRule, MAX_NESTING, MAX_ROUTE_COST, MAX_RULES, RuleSet, Verdict, effective_rules, may_restrict,
+};
 pub use value::{EvalError, Value};
 pub use variable::{MapVariable, Variable};

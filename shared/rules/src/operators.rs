@@ -43,14 +43,14 @@ pub(crate) enum Arithmetic {
 impl UnaryOperator {
     pub(crate) fn apply(self, operand: &Value<'_>) -> Result<Value<'static>, EvalError> {
         Ok(match (self, operand) {
-            (Self::Not, Value::Bool(flag)) => Value::Bool(!flag),
+            (Self::Not, _) => Value::Bool(!operand.as_bool()?),
             (Self::Negate, Value::Int(number)) => {
                 Value::Int(number.checked_neg().ok_or(EvalError::Arithmetic)?)
             }
             (Self::Negate, Value::Double(number)) => Value::Double(-number),
             (Self::Size, _) => Value::count(size(operand)?),
-            (Self::LowerAscii, Value::Text(text)) => Value::Text(text.to_ascii_lowercase().into()),
-            (Self::UpperAscii, Value::Text(text)) => Value::Text(text.to_ascii_uppercase().into()),
+            (Self::LowerAscii, _) => Value::Text(operand.as_text()?.to_ascii_lowercase().into()),
+            (Self::UpperAscii, _) => Value::Text(operand.as_text()?.to_ascii_uppercase().into()),
             (Self::ToInt, Value::Int(number)) => Value::Int(*number),
             (Self::ToInt, Value::Double(number)) => Value::Int(truncate(*number)?),
             (Self::ToInt, Value::Text(text)) => Value::Int(text.parse().or(Err(EvalError::Type))?),
@@ -73,6 +73,7 @@ fn size(value: &Value<'_>) -> Result<usize, EvalError> {
     match value {
         Value::Text(text) => count = text.chars().count(),
         Value::List(elements) => count = elements.len(),
+        Value::Absent => {}
         Value::JsonArray(text) => body::for_each_element(text, |_element| count += 1)?,
         Value::JsonObject(text) => body::for_each_member(text, |_name, _value| count += 1)?,
         Value::Null | Value::Bool(_) | Value::Int(_) | Value::Double(_) => return Err(EvalError::Type),
@@ -113,6 +114,11 @@ fn equal(left: &Value<'_>, right: &Value<'_>) -> Result<bool, EvalError> {
     Ok(match (left, right) {
         (Value::Text(left), Value::Text(right)) => left == right,
         (Value::Null, Value::Null) => true,
+        (Value::Absent, other) | (other, Value::Absent) => match other {
+            // A flag's default may be either.
+            Value::Bool(false) => return Err(EvalError::Type),
+            other => *other == Value::Null || size(other) == Ok(0),
+        },
         (Value::JsonArray(_), Value::JsonArray(_)) | (Value::JsonObject(_), Value::JsonObject(_)) => {
             return Err(EvalError::Type);
         }
@@ -164,6 +170,7 @@ pub(crate) fn for_each_element(
             })?;
             continues.map(drop)
         }
+        Value::Absent => Ok(()),
         _no_list => Err(EvalError::Type),
     }
 }

@@ -5,12 +5,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::policy::rule::{RouteRules, Rule, RuleException};
 
-use crate::condition::{Condition, ConditionError, Field};
+use crate::condition::{Condition, ConditionError, Field, FieldFilter};
 use crate::copied::CopiedFacts;
 use crate::evaluate::{Evaluator, Facts};
 use crate::example::ExampleFacts;
@@ -41,6 +42,10 @@ pub struct CompiledRule {
     may_deny: bool,
     /// Whether it or a rule below it keeps calls to some models or replicas, and must not be skipped.
     may_confine: bool,
+    /// Whether it or a rule below it limits the cost, the output or the replicas of calls.
+    may_limit: bool,
+    /// Whether it or a rule below it has targets, which may be a privilege.
+    may_redirect: bool,
 }
 
 /// The result of one rule's condition.
@@ -71,6 +76,33 @@ impl CompiledRule {
         Condition::describe(self.compiled(), error)
     }
 
+    /// The number of rules below it, which follow it in the set.
+    #[must_use]
+    pub const fn descendants(&self) -> usize {
+        self.descendants
+    }
+
+    const fn may_restrict(&self) -> bool {
+        self.may_deny || self.may_confine || self.may_limit
+    }
+
+    /// Revises the `error` of a condition, so that no call avoids a restriction by lacking a field.
+    ///
+    /// What a client leaves out counts as empty. So does an unknown label, environment or country in a rule that only limits
+    /// calls. An error that remains makes a rule that denies apply.
+    fn revised(&self, error: EvalError, evaluate: impl Fn(FieldFilter) -> Verdict) -> Verdict {
+        let only_limits = !self.may_deny && !self.may_redirect;
+        let needs_match = self.rule.deny.is_none() && (self.may_confine || self.may_limit);
+        match evaluate(if only_limits { Field::is_optional } else { Field::is_of_client }) {
+            Ok(true) if needs_match => Ok(true),
+            _no_match if !self.may_deny => Err(error),
+            Ok(false) => Ok(false),
+            Err(other) if self.compiled().is_some_and(|own| own.lacks_only_context(other)) => Ok(false),
+            Err(missing @ EvalError::Missing(_)) => Err(missing),
+            Ok(true) | Err(_) => Err(error),
+        }
+    }
+
     fn compiled(&self) -> Option<&Condition> {
         self.condition.as_ref()?.as_ref().ok()
     }
@@ -80,6 +112,14 @@ impl CompiledRule {
 #[must_use]
 pub fn effective_rules(rules: &RouteRules) -> Vec<Rule> {
     flattened(rules).into_iter().map(|compiled| compiled.rule).collect()
+}
+
+/// Whether `rule` or one below it denies calls, keeps them to some models or replicas, or limits them.
+#[must_use]
+pub fn may_restrict(rule: &Rule) -> bool {
+    let mut flat = Vec::new();
+    flatten(rule, None, &mut flat);
+    flat.first().is_some_and(CompiledRule::may_restrict)
 }
 
 fn flattened(rules: &RouteRules) -> Vec<CompiledRule> {
@@ -102,6 +142,11 @@ fn flatten(own: &Rule, parent: Option<&Rule>, flat: &mut Vec<CompiledRule>) {
     let confines = !rule.targets.is_empty() || !rule.replica_tags.is_empty();
     let may_confine = (confines && !rule.exceptions.contains(&RuleException::NextRule))
         || below.iter().any(|nested| nested.may_confine);
+    let limits = rule.max_cost.is_some()
+        || !rule.replica_tags.is_empty()
+        || rule.parameters.contains_key("max_tokens");
+    let may_limit = limits || below.iter().any(|nested| nested.may_limit);
+    let may_redirect = !rule.targets.is_empty() || below.iter().any(|nested| nested.may_redirect);
     flat.push(CompiledRule {
         rule,
         condition: None,
@@ -109,6 +154,8 @@ fn flatten(own: &Rule, parent: Option<&Rule>, flat: &mut Vec<CompiledRule>) {
         is_only_group,
         may_deny,
         may_confine,
+        may_limit,
+        may_redirect,
     });
     flat.append(&mut below);
 }
@@ -213,6 +260,25 @@ impl RuleSet {
         self.possible(&Evaluator::partial(&ExampleFacts::of_tenant(tenant), is_known, self.slots))
     }
 
+    /// The first rule that denies calls of a key because it lacks a label or the environment, with the reason.
+    #[must_use]
+    pub fn denial_for(&self, key: &dyn Facts) -> Option<(&Rule, String)> {
+        let evaluator = Evaluator::partial(key, Field::is_of_key, self.slots);
+        let mut next = 0;
+        while let Some(compiled) = self.rules.get(next) {
+            let verdict =
+                compiled.compiled().map_or(Ok(true), |condition| evaluator.holds(condition, &self.zone));
+            match verdict {
+                Err(missing @ EvalError::Missing(_)) if compiled.may_deny => {
+                    return Some((&compiled.rule, compiled.describe(missing)));
+                }
+                Ok(false) | Err(EvalError::Missing(_)) => next += 1 + compiled.descendants,
+                Ok(true) | Err(_) => next += 1,
+            }
+        }
+        None
+    }
+
     fn possible(&self, evaluator: &Evaluator<'_>) -> Vec<&Rule> {
         let mut possible = Vec::new();
         let mut next = 0;
@@ -229,9 +295,9 @@ impl RuleSet {
     /// Finds the rule for a call. `observe` gets the index and verdict of each rule that is tried. `accept` gets the
     /// index of a rule that would win, and returns `None` to skip it.
     ///
-    /// A condition with an error is no match, unless it [is undecided](EvalError::is_undecided): a client could otherwise
-    /// evade a rule by padding its request. An undecided rule that denies applies. One that confines calls wins with its
-    /// error as the last verdict, and the call must be refused, since neither its targets nor later ones are safe.
+    /// A condition with an error matches if that leads to a denial, and otherwise does not. If it
+    /// [is undecided](EvalError::is_undecided), a rule that confines calls wins with the error as the last verdict. The call
+    /// must then be refused, since neither its targets nor later ones are safe.
     pub fn select<T>(
         &self,
         facts: &dyn Facts,
@@ -242,11 +308,19 @@ impl RuleSet {
         let mut judge = |compiled: &CompiledRule| match &compiled.condition {
             None => Ok(true),
             Some(Ok(condition)) => {
-                evaluator.holds(condition, compiled.rule.time_zone.as_ref().unwrap_or(&self.zone))
+                let zone = compiled.rule.time_zone.as_ref().unwrap_or(&self.zone);
+                match evaluator.holds(condition, zone) {
+                    Err(error)
+                        if compiled.may_restrict() && !error.is_undecided() && !facts.hides_fields() =>
+                    {
+                        compiled.revised(error, |fields| evaluator.holds_with_empty(condition, zone, fields))
+                    }
+                    verdict => verdict,
+                }
             }
             Some(Err(_invalid)) => Err(EvalError::Invalid),
         };
-        self.select_in(0..self.rules.len(), &mut judge, &mut observe, &mut accept)
+        self.select_in(0..self.rules.len(), false, &mut judge, &mut observe, &mut accept).break_value()?
     }
 
     /// As [`Self::select`], with the `verdicts` that an earlier selection has observed, in their order. That must have
@@ -259,16 +333,18 @@ impl RuleSet {
     ) -> Option<T> {
         let mut verdicts = verdicts.iter().copied();
         let mut judge = |_rule: &CompiledRule| verdicts.next().unwrap_or(Err(EvalError::Limit));
-        self.select_in(0..self.rules.len(), &mut judge, &mut observe, &mut accept)
+        self.select_in(0..self.rules.len(), false, &mut judge, &mut observe, &mut accept).break_value()?
     }
 
+    /// Breaks with the winner. Below a condition without a result, only a denial wins, and another match breaks with `None`.
     fn select_in<T>(
         &self,
-        range: std::ops::Range<usize>,
+        range: Range<usize>,
+        only_denies: bool,
         judge: &mut impl FnMut(&CompiledRule) -> Verdict,
         observe: &mut impl FnMut(usize, Verdict),
         accept: &mut impl FnMut(usize) -> Option<T>,
-    ) -> Option<T> {
+    ) -> ControlFlow<Option<T>> {
         let mut next = range.start;
         while let Some(compiled) = self.rules.get(next).filter(|_rule| next < range.end) {
             let index = next;
@@ -276,17 +352,25 @@ impl RuleSet {
             let verdict = judge(compiled);
             observe(index, verdict);
             if compiled.may_confine && verdict.is_err_and(EvalError::is_undecided) {
-                return accept(index);
+                return ControlFlow::Break(accept(index));
             }
-            if !verdict.unwrap_or_else(|error| error.is_undecided() && compiled.may_deny) {
+            if !verdict.unwrap_or(compiled.may_deny) {
                 continue;
             }
-            let nested = self.select_in(index + 1..next, judge, observe, accept);
-            let applies = !compiled.is_only_group && (verdict.is_ok() || compiled.rule.deny.is_some());
-            if let Some(chosen) = nested.or_else(|| applies.then(|| accept(index)).flatten()) {
-                return Some(chosen);
+            let only_denies = only_denies || verdict.is_err();
+            let winner = match self.select_in(index + 1..next, only_denies, judge, observe, accept) {
+                ControlFlow::Break(nested) => nested,
+                ControlFlow::Continue(()) if compiled.is_only_group => continue,
+                ControlFlow::Continue(()) if only_denies && compiled.rule.deny.is_none() => None,
+                ControlFlow::Continue(()) => match accept(index) {
+                    None => continue,
+                    accepted => accepted,
+                },
+            };
+            if winner.is_some() || (only_denies && verdict.is_ok()) {
+                return ControlFlow::Break(winner);
             }
         }
-        None
+        ControlFlow::Continue(())
     }
 }

@@ -17,6 +17,8 @@ pub enum Value<'a> {
     JsonArray(&'a str),
     /// The text of a valid JSON object.
     JsonObject(&'a str),
+    /// A missing field in a rule that restricts calls. It counts as empty, and is no number.
+    Absent,
 }
 
 /// The reason why a condition has no result.
@@ -83,16 +85,24 @@ impl Value<'_> {
         match self {
             Self::Text(text) => text.len(),
             Self::JsonArray(text) | Self::JsonObject(text) => text.len(),
-            Self::Null | Self::Bool(_) | Self::Int(_) | Self::Double(_) | Self::List(_) => 0,
+            Self::Null | Self::Bool(_) | Self::Int(_) | Self::Double(_) | Self::List(_) | Self::Absent => 0,
         }
     }
 
     pub(crate) const fn as_bool(&self) -> Result<bool, EvalError> {
-        if let Self::Bool(flag) = self { Ok(*flag) } else { Err(EvalError::Type) }
+        match self {
+            Self::Bool(flag) => Ok(*flag),
+            Self::Absent => Ok(false),
+            _other => Err(EvalError::Type),
+        }
     }
 
     pub(crate) fn as_text(&self) -> Result<&str, EvalError> {
-        if let Self::Text(text) = self { Ok(text) } else { Err(EvalError::Type) }
+        match self {
+            Self::Text(text) => Ok(text),
+            Self::Absent => Ok(""),
+            _other => Err(EvalError::Type),
+        }
     }
 
     /// Orders two values of one type, or two numbers. `None` if one is NaN.

@@ -1,4 +1,4 @@
-//! Warnings about routing rules: those that a removal breaks, that never apply, or that a key cannot follow.
+//! Warnings about routing rules: those that a removal breaks, that never apply, or that a key cannot follow or pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +44,9 @@ impl RuleWarnings {
             let rules = effective_rules(&route.policy.rules);
             warnings.extend(rules.iter().filter_map(|rule| unsatisfiable(rule, route, next)));
             warnings.extend(self.of_route(route, next));
+            if rules.iter().any(|rule| rule.deny.is_some()) {
+                warnings.extend(self.denied_keys(route, next));
+            }
             return warnings;
         }
         let CatalogObject::Key(key) = object else { return Vec::new() };
@@ -74,6 +77,28 @@ impl RuleWarnings {
         keys.into_iter()
             .map(|(blocked, keys)| describe(&blocked, &list_names("key", keys.into_iter())))
             .collect()
+    }
+
+    /// Warns of the keys that a rule denies because they lack a label or the environment.
+    fn denied_keys(&mut self, route: &Route, next: &Catalog) -> Vec<String> {
+        let compiled =
+            self.compiled.entry(route.name.clone()).or_insert_with(|| RuleSet::compile(&route.policy.rules));
+        let audience = &route.policy.audience;
+        let may_call =
+            |key: &&Key| !key.revoked && (!audience.is_private() || audience.0.contains(&key.tenant));
+        let mut keys: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+        for key in next.keys.values().filter(may_call) {
+            if let Some((rule, reason)) = compiled.denial_for(&ExampleFacts::of_key(next, key)) {
+                keys.entry((&rule.name, reason)).or_default().push(key.name.as_str());
+            }
+        }
+        let warning = |((rule, reason), keys): (_, Vec<&str>)| {
+            let keys = list_names("key", keys.into_iter());
+            format!(
+                "rule {rule} also denies requests of {keys}, because {reason}; to admit them, test for it with `has`"
+            )
+        };
+        keys.into_iter().map(warning).collect()
     }
 
     fn route<'a>(&mut self, name: &ModelName, next: &'a Catalog) -> Option<&'a Route> {

@@ -30,8 +30,8 @@ type BodyEdit = dyn Fn(&IndexedJson) -> Result<Bytes, Rejection> + Send + Sync;
 pub(crate) struct RuleOutcome {
     /// The rule that applies, and the route with the targets that it leaves.
     pub(crate) applied: Option<(Arc<Rule>, Arc<ResolvedRoute>)>,
-    /// Whether the condition of that rule is undecided, so that the call is refused.
-    pub(crate) is_undecided: bool,
+    /// Why the condition of that rule or of an enclosing one has no result, so that the call is refused.
+    pub(crate) undecided: Option<String>,
     /// Every model that another turn of the conversation may reach.
     pub(crate) all_targets: Arc<ResolvedRoute>,
 }
@@ -82,8 +82,8 @@ impl ParsedCall {
         Self { rule_outcome: original.rule_outcome, ..self }
     }
 
-    pub(crate) fn is_rule_undecided(&self) -> bool {
-        self.rule_outcome.as_ref().is_some_and(|outcome| outcome.is_undecided)
+    pub(crate) fn undecided_condition(&self) -> Option<&str> {
+        self.rule_outcome.as_ref()?.undecided.as_deref()
     }
 
     /// The JSON in the client's API. Of a form or of tensors, it holds the other fields.

@@ -10,7 +10,7 @@ mod large;
 pub(crate) mod moderation;
 mod overrides;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use base::{Code, Name, NanoUsd};
@@ -36,8 +36,8 @@ use facts::CallFacts;
 /// The reason why a rule rejects a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RuleRefusal {
-    /// With the operator's message.
-    Denied(String),
+    /// With the operator's message, and the reason if the condition has no result.
+    Denied(String, Option<String>),
     /// The call may use none of the rule's targets.
     NoTarget,
     /// The rule confines calls, and its condition could not be evaluated.
@@ -53,7 +53,10 @@ impl RuleRefusal {
     pub(crate) fn into_rejection(self, rule: &Name) -> Rejection {
         let dollars = settings::decimal::text;
         let message = match self {
-            Self::Denied(message) => format!("The routing rule {rule} denies this request: {message}"),
+            Self::Denied(message, None) => format!("The routing rule {rule} denies this request: {message}"),
+            Self::Denied(message, Some(reason)) => {
+                format!("The routing rule {rule} denies this request, because {reason}: {message}")
+            }
             Self::NoTarget => format!(
                 "The routing rule {rule} keeps this request to its own targets, and none of them may serve it. Ask your operator; `portolan routes test` shows why."
             ),
@@ -133,20 +136,12 @@ fn choose(
     let is_counted = trace.is_some() && !arrival.is_dry_run();
     let untraced = RouteTrace::default();
     let trace = trace.unwrap_or(&untraced);
-    let choice = RuleChoice {
-        router,
-        arrival,
-        caller,
-        call,
-        trace,
-        route,
-        is_counted,
-        is_undecided: Cell::new(false),
-    };
+    let choice =
+        RuleChoice { router, arrival, caller, call, trace, route, is_counted, undecided: Cell::new(None) };
     let applied = choice.select(verdicts).map(|(chosen, targets)| (Arc::clone(&chosen.rule), targets));
     Some(RuleOutcome {
         applied,
-        is_undecided: choice.is_undecided.get(),
+        undecided: choice.undecided.take(),
         all_targets: Arc::clone(&route.all_targets),
     })
 }
@@ -158,8 +153,8 @@ fn choose(
 pub(crate) fn check(call: &ParsedCall) -> Result<(), RouteError> {
     let Some((rule, resolved_route)) = call.applied_rule().zip(call.rule_route()) else { return Ok(()) };
     let refusal = match &rule.deny {
-        Some(message) => RuleRefusal::Denied(message.clone()),
-        None if call.is_rule_undecided() => RuleRefusal::Undecided,
+        Some(message) => RuleRefusal::Denied(message.clone(), call.undecided_condition().map(str::to_owned)),
+        None if call.undecided_condition().is_some() => RuleRefusal::Undecided,
         None if resolved_route.candidates().next().is_some() => return Ok(()),
         None => rule.min_quality.map_or(RuleRefusal::NoTarget, RuleRefusal::Quality),
     };
@@ -203,31 +198,39 @@ struct RuleChoice<'a, 'r> {
     route: &'r ResolvedRules,
     /// Whether matches and errors count in the metrics.
     is_counted: bool,
-    /// Whether the chosen rule won without a result of its condition.
-    is_undecided: Cell<bool>,
+    /// Set if the chosen rule won although a condition has no result: the reason.
+    undecided: Cell<Option<String>>,
 }
 
 impl<'r> RuleChoice<'_, 'r> {
     fn select(&self, verdicts: Option<&[Verdict]>) -> Option<(&'r ResolvedRule, Arc<ResolvedRoute>)> {
         let trace = self.trace;
         let unmatched = Cell::new(0_usize);
+        let conditions = &self.route.conditions;
         let failed = Cell::new(None);
+        let enclosing = RefCell::new(Vec::new());
         let observe = |index: usize, verdict: Verdict| match verdict {
             Ok(is_match) => unmatched.set(unmatched.get() + usize::from(!is_match)),
             Err(error) => {
-                failed.set(Some(index));
+                failed.set(Some((index, error)));
+                if conditions.rules().get(index).is_some_and(|compiled| compiled.descendants() > 0) {
+                    enclosing.borrow_mut().push((index, error));
+                }
                 self.report_error(index, error);
             }
         };
         let accept = |index: usize| {
             let resolved = self.route.rules.get(index)?;
-            if failed.get() == Some(index) {
-                self.is_undecided.set(true);
+            let reason = enclosing.borrow().iter().copied().chain(failed.get()).find_map(|(at, error)| {
+                let compiled = conditions.rules().get(at)?;
+                (index <= at + compiled.descendants()).then(|| compiled.describe(error))
+            });
+            if reason.is_some() {
+                self.undecided.set(reason);
                 return Some((resolved, Arc::clone(&resolved.resolved_route)));
             }
             Some((resolved, self.targets_of(resolved)?))
         };
-        let conditions = &self.route.conditions;
         let chosen = match verdicts {
             Some(verdicts) => conditions.select_again(verdicts, observe, accept),
             None => conditions.select(

@@ -4,6 +4,7 @@
 
 mod conditions;
 mod frozen;
+mod missing;
 mod properties;
 mod selection;
 

@@ -7,7 +7,7 @@ import { Group, useFault } from "../setting.js";
 
 /** `key` is the name of a header or label. @typedef {{variable: string, key: string, operator: string, value: string}} Comparison */
 
-/** @type {Record<string, {label: string, type: "number" | "text" | "flag", keyed?: boolean, names?: string | string[]}>} */
+/** @type {Record<string, {label: string, type: "number" | "text" | "flag", keyed?: boolean, optional?: boolean, names?: string | string[]}>} */
 const VARIABLES = {
   "prompt.tokens": { label: "Prompt tokens", type: "number" },
   "prompt.messages": { label: "Messages", type: "number" },
@@ -16,9 +16,9 @@ const VARIABLES = {
   "request.headers": { label: "Header", type: "text", keyed: true },
   "caller.tenant": { label: "Tenant", type: "text", names: "tenant" },
   "caller.key": { label: "Key", type: "text", names: "key" },
-  "caller.labels": { label: "Label", type: "text", keyed: true },
-  "caller.environment": { label: "Environment", type: "text" },
-  "caller.country": { label: "Country", type: "text" },
+  "caller.labels": { label: "Label", type: "text", keyed: true, optional: true },
+  "caller.environment": { label: "Environment", type: "text", optional: true },
+  "caller.country": { label: "Country", type: "text", optional: true },
   "budget.remaining_usd": { label: "Dollars left", type: "number" },
   "time.hour": { label: "Hour of the day", type: "number" },
   "time.weekday": { label: "Weekday", type: "text", names: ["mon", "tue", "wed", "thu", "fri", "sat", "sun"] },
@@ -29,13 +29,17 @@ const OPERATORS = {
   flag: { "==": "is" },
 };
 const QUOTED = String.raw`"(?:[^"\\\n\t]|\\["\\])*"`;
-const COMPARISON = new RegExp(String.raw`([a-z_.]+)(?:\[(${QUOTED})\])? ([<>]=?|[=!]=) (${QUOTED}|true|false|[\d.]*)(?: && |$)`, "gy");
+const COMPARISON = new RegExp(String.raw`([a-z_.]+)(?:\[(${QUOTED})\])? ([<>]=?|[=!]=) (${QUOTED}|true|false|[\d.]*)\)?(?: && |$)`, "gy");
+const PRESENCE_TEST = new RegExp(String.raw`(?:\(!)?(?:has\([a-z.]+\)|\(${QUOTED} in [a-z.]+\)) (?:&&|\|\|) `, "g");
 
-/** @param {Comparison[]} comparisons */
+/** A missing header, label, environment or country "is not" any value, whatever the rule's action. @param {Comparison[]} comparisons */
 function write(comparisons) {
   const parts = comparisons.map(({ variable, key, operator, value }) => {
-    const { keyed, type } = VARIABLES[variable];
-    return `${variable}${keyed ? `[${JSON.stringify(key)}]` : ""} ${operator} ${type === "text" ? JSON.stringify(value) : value}`;
+    const { keyed, optional, type } = VARIABLES[variable];
+    const comparison = `${variable}${keyed ? `[${JSON.stringify(key)}]` : ""} ${operator} ${type === "text" ? JSON.stringify(value) : value}`;
+    const isPresent = keyed ? `(${JSON.stringify(key)} in ${variable})` : `has(${variable})`;
+    if (operator === "!=" && (keyed || optional)) return `(!${isPresent} || ${comparison})`;
+    return optional ? `${isPresent} && ${comparison}` : comparison;
   });
   return parts.join(" && ");
 }
@@ -43,7 +47,7 @@ function write(comparisons) {
 /** Undefined unless the comparisons give exactly this expression again. @param {string} expression @returns {Comparison[] | undefined} */
 function read(expression) {
   const unquote = (text = "") => (text.startsWith('"') ? JSON.parse(text) : text);
-  const found = [...expression.matchAll(COMPARISON)].map(([, variable, key, operator, value]) => ({ variable, key: unquote(key), operator, value: unquote(value) }));
+  const found = [...expression.replace(PRESENCE_TEST, "").matchAll(COMPARISON)].map(([, variable, key, operator, value]) => ({ variable, key: unquote(key), operator, value: unquote(value) }));
   const isKnown = found.every(({ variable, operator }) => Object.hasOwn(VARIABLES, variable) && operator in OPERATORS[VARIABLES[variable].type]);
   return isKnown && write(found) === expression ? found : undefined;
 }

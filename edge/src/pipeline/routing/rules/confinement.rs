@@ -126,4 +126,8 @@ impl Facts for WithoutAttributes<'_> {
     fn time(&self) -> Option<WallMs> {
         self.facts.time()
     }
+
+    fn hides_fields(&self) -> bool {
+        true
+    }
 }
