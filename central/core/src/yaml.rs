@@ -149,6 +149,8 @@ pub struct ParsedConfig {
     pub(crate) empty_files: Vec<String>,
     /// The models that leave out `operations`.
     pub(crate) without_operations: BTreeSet<ObjectId>,
+    /// The models that state their `status`.
+    pub(crate) with_status: BTreeSet<ObjectId>,
     origins: BTreeMap<ObjectId, ObjectSource>,
 }
 
@@ -421,6 +423,9 @@ impl ConfigReader<'_> {
         defaults::trim_versions(&mut object);
         if object.kind() == ObjectKind::Model && item.field("operations").is_none() {
             self.parsed.without_operations.insert(object.id());
+        }
+        if object.kind() == ObjectKind::Model && item.field("status").is_some() {
+            self.parsed.with_status.insert(object.id());
         }
         match self.parsed.origins.get(&object.id()) {
             Some(first) => {

@@ -63,7 +63,7 @@ pub fn revocations(
             invalid.extend(own.map(|binding| ObjectId::RoleBinding(Only(binding.name.clone()))));
         }
         if invalid.is_empty() {
-            return changes;
+            return with_inherited_audiences(current, changes, level);
         }
         let before = versions.len();
         if invalid.iter().any(|id| versions.contains_key(id)) {
@@ -79,6 +79,18 @@ pub fn revocations(
             }
         }
     }
+}
+
+/// Adds the models that follow a narrower wildcard, if that leaves the configuration valid.
+fn with_inherited_audiences(current: &IndexedCatalog, mut changes: Vec<Change>, level: u16) -> Vec<Change> {
+    let narrowed = crate::keys::applied(current, &changes);
+    let mut next = narrowed.clone();
+    crate::plan::inherit_audiences(&mut next, current, |_id| false, level);
+    let following = narrowed.changes_to(&next);
+    if !following.is_empty() && current.successor(next).problems().is_empty() {
+        changes.extend(following);
+    }
+    changes
 }
 
 /// Whether the files have dropped the tenant, and it is blocked until it can be deleted.

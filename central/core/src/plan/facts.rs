@@ -4,6 +4,7 @@
 //! A model keeps its stored facts until it selects other entries or asks for the latest, so applying the same files with
 //! another release changes nothing.
 
+mod audiences;
 mod copies;
 mod overlay;
 mod report;
@@ -22,6 +23,7 @@ use wire::catalog::{Catalog, CatalogObject, Change, Dialect, Model, ObjectId, Op
 use super::PlanContext;
 use crate::model_facts::{self, LATEST};
 use crate::yaml::{ParsedConfig, UNSTATED_REGION};
+pub(crate) use audiences::inherit_audiences;
 pub use copies::stored_copies;
 pub(crate) use copies::with_copy;
 pub(super) use report::{add_known_models, kept_rates_warning, newer_note, problems};
@@ -39,6 +41,7 @@ pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig,
     }
     copies::keep(next, current);
     overlay::follow_wildcards(next, current, parsed);
+    inherit_audiences(next, current, |id| parsed.owners.contains_key(id), context.level);
     copies::add(next, context.level, parsed.owners.values().any(|owner| *owner == Some(Owner::Api)));
 }
 
@@ -109,7 +112,7 @@ fn completed(
             };
             model = with_facts(model, old, next, request);
             if stated.is_none() {
-                overlay::complete(&mut model, old, next, &names, parsed);
+                overlay::complete(&mut model, old, next, &names, (parsed, context.level));
             }
         }
         completed.push(model);
@@ -194,9 +197,14 @@ fn with_facts(mut model: Model, old: Option<&Model>, next: &Catalog, request: Fa
             date.is_some()
                 && old.and_then(Model::stored_facts).is_some_and(|of| of.fills(mark))
                 && (*mark != overlay::SCALED || old.is_some_and(|old| old.price == model.price))
+                && (*mark != audiences::TENANTS
+                    || old.is_some_and(|old| old.policy.audience == model.policy.audience))
         };
         facts.filled.extend(
-            [INHERITED, overlay::DEFINED, overlay::SCALED].into_iter().filter(is_kept).map(str::to_owned),
+            [INHERITED, overlay::DEFINED, overlay::SCALED, audiences::TENANTS]
+                .into_iter()
+                .filter(is_kept)
+                .map(str::to_owned),
         );
         if !model.has_short_names() {
             facts.kept.clear();

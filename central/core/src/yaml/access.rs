@@ -22,7 +22,7 @@ pub(super) const ADDRESS_RANGE: Scalar<AddressRange> =
 
 impl Section for Audience {
     const FIELDS: &[Field] = fields! {
-        /// The only tenants that see and may use it. Default: all.
+        /// The only tenants that see and may use it. Default: all, or for a model those of its wildcard.
         "tenants": Range(&NonEmptyList(&TEXT), &1, &MAX_TENANTS);
     };
 

@@ -16,7 +16,7 @@ use crate::files::{applied, read, source};
 const KEY: &str = "{name: k, tenant: a, app: web, models: [m, old], secret: sk-0123456789abcdefghij}";
 const FILE: &str = "
 providers: [{name: p, base_url: 'http://p'}]
-models: [{name: m, provider: p}, {name: old, provider: p}]
+models: [{name: m, provider: p}, {name: old, provider: p}, {name: 'p/*', provider: p}]
 tenants: [{name: a, allowed_ips: [10.0.0.0/8]}, {name: b}]
 apps: [{tenant: a, name: web}, {tenant: a, name: idle}]
 keys: [{name: k, tenant: a, app: web, models: [m, old], secret: sk-0123456789abcdefghij}]
@@ -52,6 +52,7 @@ fn a_restriction_takes_effect_as_the_file_states_it() {
         ("[m, old]", "[m]"),
         ("10.0.0.0/8", "10.1.0.0/16"),
         ("name: old,", "name: old, tenants: [b],"),
+        ("name: 'p/*',", "name: 'p/*', tenants: [a],"),
         ("audiences:", "deny: {subjects: [eve]}, audiences:"),
         (", clients: [{name: all, tenant: a, app: web}]", ""),
         ("name: all,", "name: all, models: [m],"),

@@ -22,7 +22,7 @@ pub(super) fn keep(next: &mut Catalog, current: &Catalog) {
     copies.into_iter().for_each(|copy| next.apply(Change::Put(copy.into())));
 }
 
-fn is_copy(model: &Model) -> bool {
+pub(super) fn is_copy(model: &Model) -> bool {
     model
         .stored_facts()
         .is_some_and(|stored| stored.fills(INHERITED) && !stored.fills(super::overlay::DEFINED))

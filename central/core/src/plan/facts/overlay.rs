@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use base::{Price, Rates};
+use base::{Feature, Price, Rates};
 use wire::catalog::names::ModelNames;
+use wire::catalog::policy::lifecycle::Lifecycle;
 use wire::catalog::policy::listing::{ANY_NAME, INHERITED};
 use wire::catalog::{Catalog, Change, Limits, Model, ObjectId, Owner, Timeouts};
 
@@ -36,7 +37,7 @@ fn follow(model: &mut Model, old: &Model, new: &Model) {
         follow_fields!(model, old, new; request, profile);
     }
     let policy = Arc::make_mut(&mut model.policy.0);
-    follow_fields!(policy, old.policy, new.policy; continuation, shadow, queue, lifecycle, inference, audience, default_parameters);
+    follow_fields!(policy, old.policy, new.policy; continuation, shadow, queue, lifecycle, inference, default_parameters);
 }
 
 /// Completes a model that a file or a command defines. One that was stored before its wildcard, or by an earlier release, stays
@@ -46,7 +47,7 @@ pub(super) fn complete(
     old: Option<&Model>,
     next: &Catalog,
     names: &ModelNames,
-    parsed: &ParsedConfig,
+    (parsed, level): (&ParsedConfig, u16),
 ) {
     let is_hosted = model.provider.is_some() && model.replicas.is_empty() && !model.name.is_pattern();
     if !is_hosted || old.is_some_and(|old| !old.inherits_settings()) {
@@ -59,7 +60,20 @@ pub(super) fn complete(
             let upstream = model.upstream_name().to_owned();
             let refined = names.refinements(of, &upstream).find(|other| other.name != model.name);
             let below = refined.cloned().unwrap_or_else(|| names.instance(of, &upstream));
-            inherit(model, old, below, parsed);
+            // A second name of a private model is private too. A wildcard's own audience is inherited later.
+            let is_offered = old.is_some_and(|old| !old.policy.audience.is_private());
+            if !model.policy.audience.is_private()
+                && !is_offered
+                && below.policy.audience != of.policy.audience
+            {
+                Arc::make_mut(&mut model.policy.0).audience.clone_from(&below.policy.audience);
+            }
+            let follows_wildcard =
+                Feature::BindingPolicies.exists_at(level) && of.policy.lifecycle != Lifecycle::default();
+            let stays_live =
+                !follows_wildcard && old.is_some_and(|old| old.policy.lifecycle == Lifecycle::default());
+            let has_own_status = parsed.with_status.contains(&ObjectId::Model(model.name.clone()));
+            inherit(model, below, stays_live || has_own_status);
             of.stored_facts().and_then(|stored| stored.entry(&upstream)).cloned()
         }
         None if is_by_api && model.price.is_some() => {
@@ -89,7 +103,7 @@ pub(super) fn complete(
     store(model, Some(facts));
 }
 
-fn inherit(model: &mut Model, old: Option<&Model>, mut below: Model, parsed: &ParsedConfig) {
+fn inherit(model: &mut Model, mut below: Model, keeps_status: bool) {
     let unset = Model {
         tokenizer: None,
         image_tokens: None,
@@ -103,14 +117,8 @@ fn inherit(model: &mut Model, old: Option<&Model>, mut below: Model, parsed: &Pa
         policy: base::Since::default(),
         ..model.clone()
     };
-    // Files that create a model together with its private or disabled wildcard offer it to everyone. Later changes keep that.
-    let has_both = parsed.owners.contains_key(&ObjectId::Model(below.name.clone()));
-    let policy = Arc::make_mut(&mut below.policy.0);
-    if old.map_or(has_both, |old| !old.policy.audience.is_private()) {
-        policy.audience.0.clear();
-    }
-    if old.map_or(has_both, |old| old.policy.lifecycle == unset.policy.lifecycle) {
-        policy.lifecycle = unset.policy.lifecycle;
+    if keeps_status {
+        Arc::make_mut(&mut below.policy.0).lifecycle = unset.policy.lifecycle;
     }
     follow(model, &unset, &below);
     let is_filled = |field| model.stored_facts().is_some_and(|stored| stored.fills(field));

@@ -335,3 +335,77 @@ models: [{name: 'r/*', provider: r, short_names: true}]";
         "{taken:?}"
     );
 }
+
+const VIP: &str = "
+providers: [{name: p, preset: openai, base_url: 'http://proxy/v1/', credential: x}]
+tenants: [{name: a}, {name: b}]
+";
+const PRIVATE: &str = "{name: 'vip/*', provider: p, tenants: [a]}";
+const NAMED: &str =
+    "{name: vip/gpt-5, provider: p, retries: 1}, {name: other, provider: p, upstream_model: o3},
+    {name: typed, provider: p, catalogue: none, output_cap: 9, price: {input: 1, output: 1}},
+    {name: 'vip/o*', provider: p, upstream_model: 'o*'}";
+
+/// The configuration after each list of models is applied at level 5. Applying the last again changes nothing.
+fn with_models(mut catalog: Catalog, lists: &[&str]) -> Catalog {
+    for list in lists {
+        let text = format!("{VIP}models: [{list}]");
+        let resolved = plan(&catalog, &text, 5);
+        assert_eq!(resolved.faults, []);
+        catalog = Catalog::clone(&resolved.next);
+        for again in [text, yaml::export(&catalog).to_string()] {
+            assert_eq!(plan(&catalog, &again, 5).plan.steps, [], "{list}");
+        }
+    }
+    catalog
+}
+
+fn audience(catalog: &Catalog, name: &str) -> String {
+    model(catalog, name).policy.audience.0.iter().map(base::TenantName::as_str).collect()
+}
+
+#[test]
+fn a_model_inherits_the_audience_of_its_wildcard_in_any_order() {
+    let together = format!("{PRIVATE}, {NAMED}");
+    let public = together.replace(", tenants: [a]", "");
+    let orders: [&[&str]; 5] =
+        [&[&together], &[PRIVATE, NAMED], &[NAMED, PRIVATE], &[&public, &together], &[&public, PRIVATE]];
+    for lists in orders {
+        let catalog = with_models(Catalog::default(), lists);
+        for name in ["vip/gpt-5", "other", "typed", "vip/o*"] {
+            assert_eq!(audience(&catalog, name), "a", "{name} after {lists:?}");
+        }
+    }
+}
+
+#[test]
+fn an_inherited_audience_follows_the_wildcard_and_a_named_one_does_not() {
+    let all = format!("{PRIVATE}, {NAMED}, {{name: vip/gpt-4o, provider: p, tenants: [a]}}");
+    let mut catalog = with_models(Catalog::default(), &[&all]);
+    let id = ObjectId::Model("vip/gpt-5".parse().unwrap());
+    let file = edit::edited_file(&catalog, &id, &["retries=2".parse().unwrap()]).unwrap();
+    catalog = Catalog::clone(&plan(&catalog, &file.text, 5).next);
+    for (tenants, expected) in [(", tenants: [a, b]", "ab"), (", tenants: [b]", "b"), ("", "")] {
+        catalog = with_models(catalog, &[&PRIVATE.replace(", tenants: [a]", tenants)]);
+        let found = ["vip/gpt-5", "other", "vip/o*", "vip/gpt-4o"].map(|name| audience(&catalog, name));
+        assert_eq!(found, [expected, expected, expected, "a"]);
+    }
+}
+
+#[test]
+fn a_model_that_was_stored_as_public_stays_so_until_level_5() {
+    let text = format!("{VIP}models: [{PRIVATE}, {{name: vip/gpt-5, provider: p}}]");
+    let mut catalog = Catalog::clone(&plan(&Catalog::default(), &text.replace(", tenants: [a]", ""), 4).next);
+    let wildcard = catalog.models.get_mut("vip/*").unwrap();
+    Arc::make_mut(&mut wildcard.policy.0).audience.0.insert("a".parse().unwrap());
+    assert_eq!([4, 5].map(|level| audience(&plan(&catalog, &text, level).next, "vip/gpt-5")), ["", "a"]);
+    assert_eq!(audience(&plan(&catalog, VIP, 5).next, "vip/gpt-5"), "");
+}
+
+#[test]
+fn a_model_is_disabled_with_its_wildcard_unless_it_states_a_status() {
+    let models = "{name: 'vip/*', provider: p, status: disabled}, {name: vip/gpt-5, provider: p},
+        {name: vip/o3, provider: p, status: active}";
+    let catalog = with_models(Catalog::default(), &[models]);
+    assert_eq!(["vip/gpt-5", "vip/o3"].map(|name| model(&catalog, name).not_live().is_none()), [false, true]);
+}
