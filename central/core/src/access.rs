@@ -1,8 +1,11 @@
 //! Authorization at the admin API: the roles of a principal, what it may see, and what it may change.
 
+mod attributes;
+mod bounds;
 mod changes;
 mod content;
 mod epochs;
+mod evasion;
 mod grants;
 mod imposed;
 mod narrowing;

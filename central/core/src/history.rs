@@ -2,7 +2,7 @@
 
 mod merge;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
@@ -10,9 +10,9 @@ use base::{Epoch, Since, Stamp, WallMs};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use wire::catalog::{AdminRole, Catalog, CatalogObject, Change, Model, ObjectId, Provider};
 
-use crate::CredentialId;
 use crate::audit::AuditContext;
 use crate::catalog::rename::RegionRename;
+use crate::{CredentialId, SealedSecret};
 
 /// Number of epochs retained for rollback. Each stores only its changes, so they are small. From level 2 on, automatic
 /// epochs do not count, and are retained only while they are among the newest of this many. Nor do tenants' epochs count.
@@ -46,7 +46,12 @@ pub struct EpochRecord {
     /// Changes from this epoch back to the previous one.
     pub back: Vec<Change>,
     pub kind: Since<2, EpochKind>,
+    /// The previous URLs of the webhooks that got another at the same origin. They are sealed, so `back` lacks them.
+    pub replaced_urls: Since<5, Vec<(CredentialId, SealedSecret)>>,
 }
+
+/// The words before the credentials in the note of an epoch that changed nothing else.
+pub(crate) const CREDENTIALS_NOTE: &str = "replace the credential of ";
 
 /// The origin of an [`EpochRecord`], which decides how long it is retained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +90,12 @@ impl EpochRecord {
         self.kind.0 == EpochKind::Merged
     }
 
+    /// Whether the epoch only replaced secrets, which no rollback restores.
+    #[must_use]
+    pub fn replaced_only_secrets(&self) -> bool {
+        self.back.is_empty() && self.replaced_urls.is_empty() && self.note.contains(CREDENTIALS_NOTE)
+    }
+
     fn is_automatic(&self) -> bool {
         let configured = |change: &Change| {
             let Change::Put(CatalogObject::Model(model)) = change else { return None };
@@ -96,6 +107,7 @@ impl EpochRecord {
                 || crate::cache_purge::is_purge(new, old)
         };
         !self.forward.is_empty()
+            && self.replaced_urls.is_empty()
             && self.forward.len() == self.back.len()
             && self.forward.iter().zip(&self.back).all(is_same)
     }
@@ -142,6 +154,15 @@ impl EpochHistory {
     /// The changes that undo the epochs after `epoch`, those with the oldest versions of objects first.
     pub(crate) fn previous_versions(&self, epoch: Epoch) -> impl Iterator<Item = &Change> {
         self.records().filter(move |record| record.epoch > epoch).flat_map(|record| record.back.iter().rev())
+    }
+
+    /// The URLs that webhooks had in `epoch`, and that later epochs have replaced.
+    #[must_use]
+    pub fn urls_of(&self, epoch: Epoch) -> BTreeMap<&CredentialId, &SealedSecret> {
+        let later = self.records().rev().take_while(|record| record.epoch > epoch);
+        let mut urls = BTreeMap::new();
+        urls.extend(later.flat_map(|record| record.replaced_urls.iter()).map(|(of, sealed)| (of, sealed)));
+        urls
     }
 
     /// The changes from epoch `have` to the newest, epoch by epoch; `None` if `have` is too old or unknown.
@@ -307,6 +328,7 @@ mod tests {
             forward: Arc::default(),
             back: Vec::new(),
             kind: Since(kind),
+            replaced_urls: Since::default(),
         };
         history.push(record, 2);
         history.records.back_mut().unwrap().bytes = bytes;

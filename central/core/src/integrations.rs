@@ -154,6 +154,11 @@ impl CredentialId {
         })
     }
 
+    /// Whether this names the URL of a webhook, which is a setting although it is sealed.
+    pub(crate) fn is_webhook_url(&self) -> bool {
+        self.integration.0.as_ref().is_some_and(|used| used.field == SecretField::WebhookUrl)
+    }
+
     pub(crate) fn is_used_by_integration(&self, integration: &Integration) -> bool {
         let used = self.integration.0.as_ref().and_then(|used| Self::of_integration(integration, used.field));
         used.as_ref() == Some(self)

@@ -170,7 +170,7 @@ impl ReplicatedState {
             Command::Leave { edge, boot } => self.leave(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
             Command::ChangeKeys(change) => self.change_keys(now, change, effects),
-            Command::Impose(named) => self.imposed.0.record(&self.catalog, named),
+            Command::Impose(named) => self.imposed.0.record(&self.catalog, named, self.level),
             Command::KeySetFetched(fetch) => self.record_key_set(now, fetch, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Acme(command) => self.change_acme(command, effects),

@@ -105,7 +105,7 @@ impl AdminState {
     }
 
     /// Completes an operator's edit of `paths`. It records the restrictions that already had their values, which no change
-    /// shows, and returns a warning if the tenant has an admin, who can use other keys.
+    /// shows, and returns a warning for a key whose tenant has an admin, who can create others.
     pub(super) async fn impose(
         &self,
         by: &Actor,
@@ -118,9 +118,11 @@ impl AdminState {
         let (catalog, imposed, level) =
             self.consensus.read(|state| (state.shared_catalog(), state.imposed().clone(), state.level()));
         let Some(object) = catalog.object(id).filter(|_object| is_operator) else { return Ok(None) };
-        let mut names = ImposedRestrictions::names_at(&object, paths);
-        let tenant = access::tenant_of(&catalog, &object)
-            .filter(|tenant| !is_budget && !names.is_empty() && self.has_admin(tenant));
+        let mut names = ImposedRestrictions::names_at(&object, paths, level);
+        let binds_one_key =
+            matches!(id, ObjectId::Key(_)) && !names.is_empty() && !names.contains("`guardrails`");
+        let tenant =
+            access::tenant_of(&catalog, &object).filter(|tenant| binds_one_key && self.has_admin(tenant));
         names.retain(|name| !imposed.contains(id, name));
         if !names.is_empty()
             && catalog.owner(id) == Owner::Api
@@ -132,7 +134,7 @@ impl AdminState {
         Ok(tenant.map(|tenant| {
             format!(
                 "! this binds only {id}, and the admins of tenant {tenant} can create other keys; to bind them all, \
-                 give the tenant a budget, or use `portolan tenants edit {tenant}`\n"
+                 restrict its app or the tenant\n"
             )
         }))
     }

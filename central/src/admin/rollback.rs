@@ -8,7 +8,7 @@ use central_core::access::{self, Permission, Reach, WiderAccess};
 use central_core::catalog::limits::check_size;
 use central_core::plan::revert::{self, RevertError, RollbackScope};
 use central_core::plan::{CatalogDiff, PlanContext, credentials};
-use central_core::{CatalogChange, Command, yaml};
+use central_core::{CatalogChange, Command, CredentialId, SealedSecret, yaml};
 use settings::redact;
 use wire::catalog::{Catalog, CatalogObject, Change, ObjectId, ObjectKind};
 
@@ -110,7 +110,12 @@ impl AdminState {
         if aborts {
             by.require(Permission::Operate)?;
         }
-        if !self.compute(move || check_rollback(&current, content, &known)).await?? && !aborts {
+        let urls = self.restored_urls(by, None, to, &content)?;
+        if !self.compute(move || check_rollback(&current, content, &known)).await??
+            && !aborts
+            && urls.is_empty()
+        {
+            self.refuse_replaced_secrets(|epoch| epoch > to)?;
             return Ok(ChangeStep::Unchanged(format!(
                 "the configuration of epoch {to} is already in force{clauses}"
             )));
@@ -134,21 +139,18 @@ impl AdminState {
         };
         let (history, context) = self.consensus.read(|state| (state.history().clone(), known(state)));
         let now = Arc::clone(&current);
-        let content =
-            match self.compute(move || revert::reverted(&history, &now, (&scope, to), &context)).await? {
-                Ok(content) => content,
-                Err(RevertError::Conflict(why)) => {
-                    return Err(AdminError::conflict(format!("nothing was changed: {why}")));
-                }
-                Err(missing @ RevertError::NotRetained(_)) => {
-                    return Err(AdminError::not_found(missing.to_string()));
-                }
-            };
+        let part = scope.clone();
+        let content = self.compute(move || revert::reverted(&history, &now, (&part, to), &context)).await?;
+        let content = content.map_err(refusal)?;
         let (content, clauses) = self.authorize_content(by, &current, content, restore_access).await?;
+        let urls = self.restored_urls(by, Some(&scope), to, &content)?;
+        if scope == RollbackScope::Change {
+            self.refuse_replaced_secrets(|epoch| epoch.0 == to.0.saturating_add(1))?;
+        }
         let known = self.consensus.read(known);
         let by = by.name.clone();
         self.compute(move || -> Result<ChangeStep, AdminError> {
-            if !check_rollback(&current, content.clone(), &known)? {
+            if !check_rollback(&current, content.clone(), &known)? && urls.is_empty() {
                 return Ok(ChangeStep::Unchanged(format!(
                     "nothing to roll back; secrets, minted keys, issuers and role bindings always stay{clauses}"
                 )));
@@ -157,7 +159,7 @@ impl AdminState {
             let change = CatalogChange {
                 base: current.epoch,
                 changes: current.changes_to(&content),
-                credentials: Vec::new(),
+                credentials: urls,
                 by,
                 note: format!("rollback of {what}"),
             };
@@ -165,6 +167,51 @@ impl AdminState {
             Ok(ChangeStep::Propose(command, format!("{steps}rolled back {what}{clauses}")))
         })
         .await?
+    }
+
+    /// The earlier URLs that a rollback to `content` gives back to webhooks.
+    fn restored_urls(
+        &self,
+        by: &Actor,
+        scope: Option<&RollbackScope>,
+        to: Epoch,
+        content: &Catalog,
+    ) -> Result<Vec<(CredentialId, SealedSecret)>, AdminError> {
+        let (history, earlier) =
+            self.consensus.read(|state| (state.history().clone(), state.earlier_urls(to, content)));
+        let mut urls = Vec::new();
+        for (of, sealed) in earlier {
+            if !scope.map_or(Ok(true), |scope| scope.restores_url(&history, to, &of)).map_err(refusal)? {
+                continue;
+            }
+            if !by.grants.is_mesh_admin() {
+                return Err(AdminError::forbidden("the rollback would change objects beyond your roles"));
+            }
+            if self.keys.as_ref().is_none_or(|keys| keys.open(&of, &sealed).is_err()) {
+                return Err(AdminError::conflict(format!(
+                    "nothing was changed: this node lacks the sealing key of the URL that webhook {} had in epoch {to}; add \
+                     that key again, or apply the earlier files",
+                    of.key
+                )));
+            }
+            urls.push((of, sealed));
+        }
+        Ok(urls)
+    }
+
+    /// Refuses a rollback with nothing else to restore, if one of its epochs replaced a secret.
+    fn refuse_replaced_secrets(&self, is_undone: impl Fn(Epoch) -> bool) -> Result<(), AdminError> {
+        let replacing = self.consensus.read(|state| {
+            let mut records = state.history().records();
+            records
+                .find(|record| is_undone(record.epoch) && record.replaced_only_secrets())
+                .map(|record| record.epoch)
+        });
+        replacing.map_or(Ok(()), |epoch| {
+            Err(AdminError::conflict(format!(
+                "nothing was changed: epoch {epoch} replaced a secret, which no rollback restores; apply the earlier one again"
+            )))
+        })
     }
 
     /// The authorized result of a rollback, with the clauses that tell its effect on access.
@@ -197,7 +244,7 @@ impl AdminState {
                 return Err(AdminError::invalid(format!("nothing was changed: {problem}"), Vec::new()));
             }
             let wider = WiderAccess::of_rollback(&current, &content, &history);
-            let mut clauses = confirm_wider_access(wider, restore_access)?;
+            let mut clauses = confirm_wider_access(&wider, restore_access)?;
             let reach = authority.reach();
             replaced.retain(|name| content.keys.get(name).is_some_and(|key| reach.includes(&key.tenant)));
             if let count @ 1.. = replaced.len() {
@@ -212,6 +259,13 @@ impl AdminState {
             Ok((content, clauses))
         })
         .await?
+    }
+}
+
+fn refusal(error: RevertError) -> AdminError {
+    match error {
+        RevertError::Conflict(why) => AdminError::conflict(format!("nothing was changed: {why}")),
+        missing @ RevertError::NotRetained(_) => AdminError::not_found(missing.to_string()),
     }
 }
 
@@ -264,17 +318,15 @@ fn check_rollback(current: &Catalog, content: Catalog, known: &PlanContext) -> R
 ///
 /// # Errors
 /// A conflict if the rollback needs a confirmation that it lacks.
-fn confirm_wider_access(wider: WiderAccess, is_confirmed: bool) -> Result<String, AdminError> {
-    let WiderAccess { to_confirm, to_report } = wider;
-    if !is_confirmed && !to_confirm.is_empty() {
+fn confirm_wider_access(wider: &[String], is_confirmed: bool) -> Result<String, AdminError> {
+    if !is_confirmed && !wider.is_empty() {
         return Err(AdminError::conflict(format!(
             "nothing was changed: the rollback would give back access that was taken away: {}; to keep the restrictions, \
              apply the earlier files with them; to lift them, add --restore-access (`restore_access` in the API)",
-            list(&to_confirm)
+            list(wider)
         )));
     }
-    let all = [to_confirm, to_report].concat();
-    Ok(if all.is_empty() { String::new() } else { format!("; it gives back access: {}", list(&all)) })
+    Ok(if wider.is_empty() { String::new() } else { format!("; it gives back access: {}", list(wider)) })
 }
 
 /// The note of a change that lifts restrictions.

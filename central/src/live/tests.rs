@@ -217,6 +217,7 @@ fn epochs_failovers_and_new_leaders_are_marked_once() {
         forward: Arc::default(),
         back: Vec::new(),
         kind: base::Since::default(),
+        replaced_urls: base::Since::default(),
     };
     for (edges, leader) in [(3, 1), (2, 1), (2, 2), (3, 2), (3, 2)] {
         pass(&mut mesh, 3, &["eu-1", "eu-2", "us-1"][..edges]);

@@ -35,10 +35,11 @@ async fn an_epoch_lists_its_changes_and_those_of_a_rollback_which_keeps_revocati
     assert_eq!((limit.before.as_deref(), limit.after.as_deref()), (Some("1000"), Some("5")));
     assert_eq!(objects(&second.undo), ["tenant later", "budget b"]);
 
-    let (status, _problem) =
-        world.rejected_request(Method::POST, "/v1/rollback", json!({"to": 1, "base": 3})).await;
+    let (status, _problem) = world
+        .rejected_request(Method::POST, "/v1/rollback", json!({"to": 1, "base": 3, "restore_access": true}))
+        .await;
     assert_eq!(status, StatusCode::CONFLICT);
-    change(&world, "/v1/rollback", json!({"to": 1, "base": 4})).await;
+    change(&world, "/v1/rollback", json!({"to": 1, "base": 4, "restore_access": true})).await;
     assert_eq!(get::<api::EpochResponse>(&world, "/v1/epochs/5").await.changes, second.undo);
 
     for absent in ["/v1/epochs/0", "/v1/epochs/6"] {

@@ -81,6 +81,50 @@ async fn a_nodes_file_overrides_a_webhook_and_a_rollback_finds_the_secret_of_a_d
 }
 
 #[tokio::test]
+async fn every_kind_of_rollback_restores_the_url_of_a_webhook() {
+    let (origin, received, _server) = receiver(&Host::real()).await;
+    let world = TestMesh::start().await;
+    let post = async |path: &str, body: Value| world.admin_request::<Value>(Method::POST, path, body).await;
+    let apply = async |path: &str, more: &str| {
+        let file =
+            format!("integrations: [{{name: a, webhook: {{url: '{origin}/{path}', format: slack{more}}}}}]");
+        post("/v1/apply", crate::files(&file)).await.unwrap()["epoch"].as_u64().unwrap()
+    };
+    let path = async || {
+        post("/v1/webhooks/a/test", json!({})).await.unwrap();
+        received.lock().last().unwrap().uri().path().to_owned()
+    };
+    apply("right", "").await;
+    for more in ["", ", events: [region.lost]"] {
+        for kind in ["to", "change", "object"] {
+            let epoch = apply("wrong", more).await;
+            assert_eq!(path().await, "/wrong");
+            let request = match kind {
+                "to" => json!({"to": epoch - 1}),
+                "change" => json!({"change": epoch}),
+                _object => json!({"object": "integration/a"}),
+            };
+            assert_eq!(post("/v1/rollback", request).await.unwrap()["changed"], true, "{kind}");
+            assert_eq!(path().await, "/right", "{kind}{more}");
+        }
+    }
+    assert_eq!(post("/v1/rollback", json!({"to": 1})).await.unwrap()["changed"], false);
+    let epoch = apply("second", "").await;
+    apply("third", "").await;
+    assert!(post("/v1/rollback", json!({"change": epoch})).await.unwrap_err().contains("changed again"));
+
+    let provider = |secret: &str| {
+        crate::files(&format!("providers: [{{name: p, base_url: '{origin}', credential: {secret}}}]"))
+    };
+    let before = post("/v1/apply", provider("one")).await.unwrap()["epoch"].as_u64().unwrap();
+    post("/v1/apply", provider("two")).await.unwrap();
+    for request in [json!({"to": before}), json!({"change": before + 1})] {
+        assert!(post("/v1/rollback", request).await.unwrap_err().contains("replaced a secret"));
+    }
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn mistakes_unlisted_hosts_and_secrets_at_a_new_destination_are_refused() {
     let hosts = AllowedHosts::new(["127.0.0.1"]).unwrap();
     let world = TestMesh::configured(&|node| node.allowed_hosts = hosts.clone()).await;

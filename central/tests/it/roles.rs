@@ -2,6 +2,7 @@
 
 mod changes;
 mod content;
+mod evasion;
 mod walk;
 
 use bytes::Bytes;

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use base::Name;
 use wire::catalog::{AdminRole, BudgetScope, Catalog, CatalogObject, Change, Model, ObjectId};
 
-use super::imposed::LimitedApps;
+use super::attributes::RuleAttributes;
+use super::evasion::EvasionCheck;
 use super::{Grants, Permission, Principal, Reach, is_visible, tenant_admin, tenant_of};
 use crate::catalog::IndexedCatalog;
 use crate::yaml::export_object;
@@ -84,10 +85,11 @@ impl ChangeAuthority {
     ) -> Result<(), Denial> {
         if !self.grants.is_mesh_admin() {
             ids.extend(current.changes_to(next).iter().map(Change::id));
-            let mut rules = tenant_admin::FieldRules::new(next, &self.indexed, secrets);
-            let mut limited = LimitedApps::new();
+            let attributes = RuleAttributes::of(next);
+            let rules = tenant_admin::FieldRules::new(next, &self.indexed, &attributes, secrets);
+            let mut evasion = EvasionCheck::new(&self.imposed, &self.indexed, &attributes);
             for id in &ids {
-                self.authorize_object(id, current, next, &mut rules, &mut limited)?;
+                self.authorize_object(id, current, next, &rules, &mut evasion)?;
             }
             super::quota::check(self, current, next, secrets)?;
         }
@@ -103,8 +105,8 @@ impl ChangeAuthority {
         id: &ObjectId,
         current: &Catalog,
         next: &Catalog,
-        rules: &mut tenant_admin::FieldRules<'_>,
-        limited: &mut LimitedApps,
+        rules: &tenant_admin::FieldRules<'_>,
+        evasion: &mut EvasionCheck<'_>,
     ) -> Result<(), Denial> {
         let old = current.object(id);
         let new = next.object(id);
@@ -115,13 +117,14 @@ impl ChangeAuthority {
             self.check_ownership(next, new)?;
             rules.check(old.as_ref().filter(|old| tenant_of(current, old) == tenant_of(next, new)), new)?;
             let visible = old.as_ref().filter(|old| is_visible(&self.reach(), current, old));
-            self.imposed.check_evasion(visible, new, &self.indexed, limited)?;
+            evasion.check(visible, new)?;
         }
         match old {
             Some(old) if is_visible(&self.reach(), current, &old) => {
                 self.check_ownership(current, &old)?;
                 self.imposed.check(&old, next)?;
-                tenant_admin::check_narrows((current, &old), (next, new.as_ref()))
+                tenant_admin::check_narrows((current, &old), (next, new.as_ref()))?;
+                if new.is_some() { Ok(()) } else { evasion.check_removal(&old) }
             }
             Some(_hidden) if new.is_some() => {
                 Err(Denial::Conflict(format!("{id}: the name is not available; choose another")))

@@ -1,11 +1,14 @@
 //! Compares the guardrails, MCP allow-lists and approved tools of two versions of an object.
 
 use base::Name;
-use wire::catalog::guardrail::{Guardrail, GuardrailMode, OnGuardError};
+use wire::catalog::guardrail::{
+    GuardAction, Guardrail, GuardrailMode, GuardrailRule, OnGuardError, RuleDetector,
+};
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::mcp::{McpAccess, McpApproval, McpServer};
 
 use super::widening::PolicyChain;
+use crate::collect::CollectOrdered as _;
 
 /// Whether a guardrail that binds a caller `before` a change no longer does `after` it.
 pub(super) fn drops_guardrail(before: PolicyChain<'_>, after: PolicyChain<'_>) -> bool {
@@ -13,7 +16,7 @@ pub(super) fn drops_guardrail(before: PolicyChain<'_>, after: PolicyChain<'_>) -
     names.any(|name| !after.into_iter().flatten().any(|policy| policy.guardrails.contains(name)))
 }
 
-/// The fields by which a guardrail that is enforced `before` a change stops less `after` it. Rules are not compared.
+/// The fields by which a guardrail that is enforced `before` a change stops less `after` it.
 pub(super) fn weakened_fields(
     before: &Guardrail,
     after: &Guardrail,
@@ -26,8 +29,30 @@ pub(super) fn weakened_fields(
         ("stages", (before.request && !after.request) || (before.response && !after.response)),
         ("on_unread", before.options.blocks_unread && !after.options.blocks_unread),
         ("on_error", fails_open(after) && !fails_open(before)),
+        ("rules", !before.rules().iter().all(|rule| is_enforced_by(rule, after.rules()))),
+        (
+            "external",
+            before.external().is_some_and(|own| after.external().is_none_or(|other| own.api != other.api)),
+        ),
     ];
     fields.into_iter().filter_map(move |(field, is_weaker)| (is_enforced && is_weaker).then_some(field))
+}
+
+/// Whether `others` block or mask all that `rule` does.
+fn is_enforced_by(rule: &GuardrailRule, others: &[GuardrailRule]) -> bool {
+    let mut strict =
+        others.iter().filter(|other| other.action == rule.action || other.action == GuardAction::Block);
+    match &rule.detector {
+        _any if rule.action == GuardAction::Observe => true,
+        RuleDetector::Words(words) => {
+            let lists = strict.filter_map(|other| {
+                if let RuleDetector::Words(all) = &other.detector { Some(all) } else { None }
+            });
+            let listed = lists.flatten().collect_set();
+            words.iter().all(|word| listed.contains(word))
+        }
+        detector => strict.any(|other| other.detector == *detector),
+    }
 }
 
 /// Whether a content log loses a redaction. An empty list stands for the built-in detectors.

@@ -3,20 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Name, SharedMap, TenantName};
+use base::level::NEWEST_LEVEL;
+use base::{Feature, SharedMap};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use wire::catalog::{AdminRole, BudgetScope, Catalog, CatalogObject, Key, ObjectId, Owner, PERSONAL_APP};
+use wire::catalog::{AdminRole, Catalog, CatalogObject, ObjectId, Owner};
 
 use super::Denial;
 use super::narrowing::narrowed;
 use crate::CommandReply;
 use crate::audit::AuditActor;
-use crate::catalog::IndexedCatalog;
 use crate::collect::CollectOrdered as _;
 use crate::yaml::export_object;
 
-/// The settings of apps and keys that restrict them, besides `limits` and `priority`.
+/// The settings of apps and keys that are recorded at every format level, besides `limits` and `priority`.
 const RESTRICTING: [&str; 7] = [
     "paused",
     "expires",
@@ -27,8 +27,15 @@ const RESTRICTING: [&str; 7] = [
     "personal_keys.lifetime_s",
 ];
 
-/// The restricted apps of each tenant, which one change searches for only once.
-pub(super) type LimitedApps = BTreeMap<TenantName, BTreeSet<Name>>;
+/// The fields of apps and keys that restrict nothing. Every other field does.
+const UNRESTRICTING: [&str; 9] =
+    ["tenant", "app", "name", "display_name", "hash", "certificate", "person", "debug", "revoked"];
+
+/// The fields whose values or parts decide whether they restrict.
+const COMPOUND: [&str; 4] = ["limits", "priority", "personal_keys", "labels"];
+
+/// The name of the restriction that the issuer, groups and claims of personal keys are.
+pub(super) const MEMBERS: &str = "who gets personal keys";
 
 /// The names of each object's imposed restrictions. Replicated, and cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +43,7 @@ pub struct ImposedRestrictions(SharedMap<ObjectId, BTreeSet<String>>);
 
 impl ImposedRestrictions {
     /// Follows a change of the configuration. Without an `author`, it only forgets what no longer exists.
-    pub(crate) fn follow(&mut self, old: &Catalog, new: &Catalog, author: Option<&AuditActor>) {
+    pub(crate) fn follow(&mut self, old: &Catalog, new: &Catalog, author: Option<&AuditActor>, level: u16) {
         let has_role =
             |role: AdminRole| author.is_some_and(|one| one.roles.iter().any(|held| held == role.as_str()));
         // The removal of a model also takes it out of allow-lists, which imposes nothing.
@@ -44,14 +51,22 @@ impl ImposedRestrictions {
         let apps = old.apps.diff(&new.apps).map(|app| ObjectId::App(app.key.0.clone(), app.key.1.clone()));
         let keys = old.keys.diff(&new.keys).map(|key| ObjectId::Key(key.key.clone()));
         let budgets = old.budgets.diff(&new.budgets).map(|budget| ObjectId::Budget(budget.key.clone()));
-        for id in apps.chain(keys).chain(budgets) {
+        // An object that files hand over to the API keeps the restrictions that they gave it.
+        let owned = old.api_owned.0.diff(&new.api_owned.0).filter(|one| one.old.is_none()).map(|one| one.key);
+        let handed_over = owned
+            .filter(|id| matches!(id, ObjectId::App(..) | ObjectId::Key(_) | ObjectId::Budget(_)))
+            .filter(|_id| Feature::BindingPolicies.exists_at(level))
+            .collect_set();
+        let restrictions = |object: &CatalogObject| restrictions(object, level);
+        for id in apps.chain(keys).chain(budgets).chain(handed_over.iter().copied().cloned()) {
             let imposes = has_role(AdminRole::Admin)
                 || (has_role(AdminRole::Finance) && matches!(id, ObjectId::Budget(_)));
             let known = self.0.remove(&id).unwrap_or_default();
             if new.owner(&id) != Owner::Api || (known.is_empty() && !imposes) {
                 continue;
             }
-            let before = old.object(&id).as_ref().map(restrictions).unwrap_or_default();
+            let before = old.object(&id).filter(|_object| !handed_over.contains(&id));
+            let before = before.as_ref().map(restrictions).unwrap_or_default();
             let mut after = new.object(&id).as_ref().map(restrictions).unwrap_or_default();
             after.retain(|name, value| {
                 let is_unlisting = may_unlist && name.ends_with("models`");
@@ -66,7 +81,7 @@ impl ImposedRestrictions {
 
     /// The names of the restrictions that an object has at or below the dotted `paths`. A name also selects itself.
     #[must_use]
-    pub fn names_at(object: &CatalogObject, paths: &[&str]) -> BTreeSet<String> {
+    pub fn names_at(object: &CatalogObject, paths: &[&str], level: u16) -> BTreeSet<String> {
         let is_at = |name: &str, path: &str| {
             name == path || name == format!("`{path}`") || name.starts_with(&format!("`{path}."))
         };
@@ -74,7 +89,7 @@ impl ImposedRestrictions {
             CatalogObject::App(_) | CatalogObject::Key(_) => paths.iter().any(|path| is_at(name, path)),
             other => matches!(other, CatalogObject::Budget(_)),
         };
-        restrictions(object).into_keys().filter(is_chosen).collect_set()
+        restrictions(object, level).into_keys().filter(is_chosen).collect_set()
     }
 
     /// The name of the restriction that an entry of `personal_keys.removed` is.
@@ -94,8 +109,9 @@ impl ImposedRestrictions {
         &mut self,
         catalog: &Catalog,
         (id, names): &(ObjectId, BTreeSet<String>),
+        level: u16,
     ) -> CommandReply {
-        let mut present = catalog.object(id).as_ref().map(restrictions).unwrap_or_default();
+        let mut present = catalog.object(id).map(|object| restrictions(&object, level)).unwrap_or_default();
         present.retain(|name, _value| names.contains(name) || self.contains(id, name));
         if !present.is_empty() {
             self.0.insert(id.clone(), present.into_keys().collect_set());
@@ -103,76 +119,24 @@ impl ImposedRestrictions {
         CommandReply::Done
     }
 
-    /// Refuses the apps and keys with which a tenant's admin would evade the restriction of an app.
-    pub(super) fn check_evasion(
-        &self,
-        old: Option<&CatalogObject>,
-        new: &CatalogObject,
-        current: &IndexedCatalog,
-        cache: &mut LimitedApps,
-    ) -> Result<(), Denial> {
-        let mut limited = |tenant: &TenantName, only: Option<&Name>| {
-            let apps = cache.entry(tenant.clone()).or_insert_with(|| self.limited_apps(current, tenant));
-            only.map_or_else(|| apps.first(), |app| apps.get(app)).cloned()
-        };
-        let app_of = |key: &Key| ObjectId::App(key.tenant.clone(), key.app.clone());
-        let action = match (old, new) {
-            (None, CatalogObject::App(app)) => limited(&app.tenant, None)
-                .map(|other| format!("add an app while an operator restricts app {other}")),
-            (Some(CatalogObject::Key(old)), CatalogObject::Key(new)) if app_of(old) == app_of(new) => None,
-            (Some(CatalogObject::Key(old)), _)
-                if self.0.contains_key(&app_of(old)) || limited(&old.tenant, Some(&old.app)).is_some() =>
-            {
-                Some("move it out of an app that an operator restricted".to_owned())
-            }
-            (_, CatalogObject::Key(key)) => ["`personal_keys.paused`", "`personal_keys.models`"]
-                .into_iter()
-                .find(|name| self.contains(&app_of(key), name))
-                .map(|name| format!("add a key to which the app's {name} would not apply")),
-            _other => None,
-        };
-        action.map_or(Ok(()), |action| Err(Denial::needs_mesh_admin(&new.id(), &action)))
+    /// Whether an operator has set any restriction of the object.
+    pub(super) fn restricts(&self, id: &ObjectId) -> bool {
+        self.0.contains_key(id)
     }
 
-    /// A tenant's apps on which an operator has set limits, addresses or a budget.
-    fn limited_apps(&self, current: &IndexedCatalog, tenant: &TenantName) -> BTreeSet<Name> {
-        let is_limit = |name: &String| name.starts_with("`limits.") || name == "`allowed_ips`";
-        let apps = current.apps.values().filter(|app| app.tenant == *tenant).map(|app| &app.name);
-        let limited = apps.filter(|app| {
-            self.0
-                .get(&ObjectId::App(tenant.clone(), Name::clone(app)))
-                .is_some_and(|names| names.iter().any(is_limit))
-        });
-        let budgeted = current.budgets_from(Some(tenant), "", "").filter_map(|budget| {
-            let app = match &budget.scope {
-                BudgetScope::App(_tenant, app) => app,
-                // The budget of personal keys says nothing about the tenant's services.
-                BudgetScope::EachUser(_tenant, Some(app)) if app.as_str() != PERSONAL_APP => app,
-                _other => return None,
-            };
-            self.0.contains_key(&ObjectId::Budget(budget.name.clone())).then_some(app)
-        });
-        limited.chain(budgeted).cloned().collect_set()
-    }
-
-    /// Refuses a tenant admin's change of `old` that loosens a restriction. A key may be deleted, with its budgets.
+    /// Refuses a tenant admin's change of `old` that loosens a restriction, or deletes it with the object.
     pub(super) fn check(&self, old: &CatalogObject, next: &Catalog) -> Result<(), Denial> {
         let id = old.id();
         let Some(imposed) = self.0.get(&id) else { return Ok(()) };
-        let loosened = match (old, next.object(&id)) {
-            (_, Some(new)) => {
-                let allowed = restrictions(&narrowed(old, &new));
-                let wanted = restrictions(&new);
+        let loosened = match next.object(&id) {
+            Some(new) => {
+                let allowed = restrictions(&narrowed(old, &new), NEWEST_LEVEL);
+                let wanted = restrictions(&new, NEWEST_LEVEL);
                 imposed.iter().find(|name| allowed.get(*name) != wanted.get(*name))
             }
-            // A paused personal key is what keeps its holder from minting another.
-            (CatalogObject::Key(key), None) => key.person().and_then(|_person| imposed.get("`paused`")),
-            (CatalogObject::Budget(budget), None)
-                if budget.scope.key().is_some_and(|key| !next.keys.contains_key(key)) =>
-            {
-                None
-            }
-            (_, None) => imposed.first(),
+            // `EvasionCheck` decides, because a label alone does not keep a key.
+            None if matches!(old, CatalogObject::Key(_)) => None,
+            None => imposed.first(),
         };
         loosened.map_or(Ok(()), |name| {
             Err(Denial::Forbidden(format!(
@@ -183,7 +147,7 @@ impl ImposedRestrictions {
 }
 
 /// The values of an object's restrictions, by their names in messages. The names are stored, so they never change.
-fn restrictions(object: &CatalogObject) -> BTreeMap<String, Value> {
+pub(super) fn restrictions(object: &CatalogObject, level: u16) -> BTreeMap<String, Value> {
     let form = export_object(object);
     if matches!(object, CatalogObject::Budget(_)) {
         return BTreeMap::from([("this budget".to_owned(), form)]);
@@ -205,10 +169,20 @@ fn restrictions(object: &CatalogObject) -> BTreeMap<String, Value> {
         && let Some(terms) = &app.personal_keys.0
     {
         let members = json!([terms.issuer, terms.everyone, terms.groups, terms.claims]);
-        found.insert("who gets personal keys".to_owned(), members);
+        found.insert(MEMBERS.to_owned(), members);
         found.extend(
             terms.removed.iter().map(|person| (ImposedRestrictions::removal_name(person), Value::Null)),
         );
+    }
+    if Feature::BindingPolicies.exists_at(level) {
+        for (field, value) in form.as_object().into_iter().flatten() {
+            if !UNRESTRICTING.contains(&field.as_str()) && !COMPOUND.contains(&field.as_str()) {
+                found.insert(format!("`{field}`"), value.clone());
+            }
+        }
+        for (name, value) in form.get("labels").and_then(Value::as_object).into_iter().flatten() {
+            found.insert(format!("`labels.{name}`"), value.clone());
+        }
     }
     found
 }

@@ -2,10 +2,11 @@
 //!
 //! A change only narrows access if this gives the changed object itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::{AddressRange, ModelName, Only, Priority};
+use serde_json::Value;
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::audience::Audience;
 use wire::catalog::policy::mcp::McpAccess;
@@ -13,6 +14,7 @@ use wire::catalog::{Budget, BudgetMode, CatalogObject, Key, Limits, PersonalKeys
 
 use super::content;
 use crate::collect::CollectOrdered as _;
+use crate::yaml::export_object;
 
 /// The entry of an `allowed_ips` that allows nothing. An empty list would allow everything.
 pub(super) const NO_ADDRESS: AddressRange = AddressRange::v4([0; 4], 32);
@@ -52,6 +54,26 @@ pub(super) fn narrowed(old: &CatalogObject, wanted: &CatalogObject) -> CatalogOb
         _without_access => {}
     }
     object
+}
+
+/// The fields in which the change from `old` to `new` does more than narrow.
+pub(super) fn widened_fields(old: &CatalogObject, new: &CatalogObject) -> Vec<String> {
+    let [allowed, wanted] = [&narrowed(old, new), new].map(export_object);
+    changed_fields(&allowed, &wanted).into_iter().map(str::to_owned).collect()
+}
+
+/// The names of the fields that differ between two JSON objects. Any other value has no fields.
+pub(super) fn changed_fields<'a>(before: &'a Value, after: &'a Value) -> BTreeSet<&'a str> {
+    let names = [before, after].into_iter().filter_map(Value::as_object).flat_map(serde_json::Map::keys);
+    names.map(String::as_str).filter(|name| before.get(*name) != after.get(*name)).collect_set()
+}
+
+/// Whether `new` lifts or raises one of the `old` limits.
+pub(super) fn raises_limits(old: &Limits, new: &Limits) -> bool {
+    let mut allowed = *old;
+    limits(&mut allowed, new);
+    // A scope means nothing without a limit.
+    allowed != *new && *old != Limits { scope: old.scope, ..Limits::default() }
 }
 
 /// `names` as an allow-list, also if there are none.

@@ -6,15 +6,15 @@
 use std::collections::BTreeSet;
 
 use base::Name;
-use rules::Condition;
 use serde_json::Value;
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Budget, Catalog, CatalogObject, ObjectId, Owner, Tenant, Window};
 
+use super::attributes::RuleAttributes;
+use super::narrowing::{changed_fields, widened_fields};
 use super::widening::app_policies;
 use super::{Denial, Reach, SecretOrigin, content, is_visible_id, is_visible_name, tenant_of};
 use crate::catalog::IndexedCatalog;
-use crate::collect::CollectOrdered as _;
 use crate::yaml::export_object;
 
 /// The fields of apps and keys that cannot widen a tenant's access. A field without a rule needs an admin of the mesh.
@@ -38,17 +38,21 @@ pub(super) struct FieldRules<'a> {
     secrets: SecretOrigin,
     /// A recent configuration, for the budgets of whole tenants.
     indexed: &'a IndexedCatalog,
-    /// The conditions of routing rules that may read labels or the environment; filled at its first use.
-    conditions: Option<Vec<Condition>>,
+    attributes: &'a RuleAttributes<'a>,
 }
 
 impl<'a> FieldRules<'a> {
-    pub(super) const fn new(next: &'a Catalog, indexed: &'a IndexedCatalog, secrets: SecretOrigin) -> Self {
-        Self { next, secrets, indexed, conditions: None }
+    pub(super) const fn new(
+        next: &'a Catalog,
+        indexed: &'a IndexedCatalog,
+        attributes: &'a RuleAttributes<'a>,
+        secrets: SecretOrigin,
+    ) -> Self {
+        Self { next, secrets, indexed, attributes }
     }
 
     /// Checks `new`, whose previous version in the same tenant is `old`.
-    pub(super) fn check(&mut self, old: Option<&CatalogObject>, new: &CatalogObject) -> Result<(), Denial> {
+    pub(super) fn check(&self, old: Option<&CatalogObject>, new: &CatalogObject) -> Result<(), Denial> {
         let next = self.next;
         // The consistency check reports a tenant that does not exist.
         let Some(tenant) = tenant_of(next, new).and_then(|name| next.tenants.get(name)) else {
@@ -65,7 +69,7 @@ impl<'a> FieldRules<'a> {
     }
 
     fn caller(
-        &mut self,
+        &self,
         tenant: &Tenant,
         old: Option<&CatalogObject>,
         new: &CatalogObject,
@@ -91,15 +95,17 @@ impl<'a> FieldRules<'a> {
                 }
                 "overrides" => (!are_overrides_within(inherited, new))
                     .then(|| "change `overrides` beyond the list of the tenant".to_owned()),
-                "environment" => (inherited.environment.is_some()
-                    || self.is_read(Condition::reads_environment))
-                .then(|| "change `environment`, which the tenant sets or a routing rule reads".to_owned()),
+                "environment" => {
+                    (inherited.environment.is_some() || self.attributes.has_environment()).then(|| {
+                        "change `environment`, which the tenant sets or a routing rule reads".to_owned()
+                    })
+                }
                 "labels" => {
                     let [before, after] =
                         [&before, &after].map(|form| form.get(field).unwrap_or(&Value::Null));
-                    let reserved = changed_fields(before, after).into_iter().find(|name| {
-                        inherited.labels.contains_key(*name) || self.is_read(|when| when.reads_label(name))
-                    });
+                    let reserved = changed_fields(before, after)
+                        .into_iter()
+                        .find(|name| inherited.labels.contains_key(*name) || self.attributes.has_label(name));
                     reserved.map(|name| {
                         format!("change the label {name}, which the tenant sets or a routing rule reads")
                     })
@@ -157,19 +163,6 @@ impl<'a> FieldRules<'a> {
         hidden.map_or(Ok(()), |name| Err(Denial::hidden(&ObjectId::Model(name))))
     }
 
-    /// Whether `reads` holds for the condition of any routing rule.
-    fn is_read(&mut self, reads: impl Fn(&Condition) -> bool) -> bool {
-        let next = self.next;
-        let conditions = self.conditions.get_or_insert_with(|| {
-            let all = next.routes.values().flat_map(|route| route.policy.rules.with_paths());
-            all.filter_map(|(_path, rule)| rule.when.as_deref())
-                .filter(|when| when.contains("labels") || when.contains("environment"))
-                .filter_map(|when| Condition::compile(when).ok())
-                .collect()
-        });
-        conditions.iter().any(reads)
-    }
-
     fn budget(&self, tenant: &Tenant, old: Option<&Budget>, new: &Budget) -> Result<(), Denial> {
         let next = self.next;
         let reach = only(tenant);
@@ -213,8 +206,7 @@ pub(super) fn check_narrows(
         None => "delete it".to_owned(),
         Some(_new) if next.owner(&id) == Owner::Api => "change its `owner`".to_owned(),
         Some(new) => {
-            let [allowed, wanted] = [&super::narrowing::narrowed(old, new), new].map(export_object);
-            let Some(field) = changed_fields(&allowed, &wanted).pop_first() else { return Ok(()) };
+            let Some(field) = widened_fields(old, new).into_iter().next() else { return Ok(()) };
             format!("make this change of `{field}`")
         }
     };
@@ -225,12 +217,6 @@ pub(super) fn check_narrows(
 
 fn only(tenant: &Tenant) -> Reach {
     Reach::Tenants(BTreeSet::from([tenant.name.clone()]))
-}
-
-/// The names of the fields that differ between two JSON objects. Any other value has no fields.
-fn changed_fields<'a>(before: &'a Value, after: &'a Value) -> BTreeSet<&'a str> {
-    let names = [before, after].into_iter().filter_map(Value::as_object).flat_map(serde_json::Map::keys);
-    names.map(String::as_str).filter(|name| before.get(*name) != after.get(*name)).collect_set()
 }
 
 /// Without a list on the tenant, a list on an app or key would grant its overrides.

@@ -3,33 +3,76 @@
 use std::collections::BTreeSet;
 
 use base::{AddressRange, ModelName, Only, wildcard};
-use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::audience::Audience;
+use wire::catalog::policy::lifecycle::ModelStatus;
 use wire::catalog::policy::overrides::Override;
+use wire::catalog::policy::rule::{RouteRules, Rule};
 use wire::catalog::policy::substitutes::ScenarioModels;
-use wire::catalog::{App, Catalog, Change, Key, Model, ObjectId, Residency, Tenant};
+use wire::catalog::policy::{CallerPolicy, RoutePolicy};
+use wire::catalog::{App, Catalog, CatalogObject, Change, Key, Model, ObjectId, Residency, Route, Tenant};
 
-use super::content;
+use super::attributes::RuleAttributes;
+use super::narrowing::widened_fields;
+use super::{bounds, content};
 use crate::EpochHistory;
 use crate::plan::destinations::forbidden_tools;
 
-/// The settings that allow more after a rollback than before it, each as a phrase such as "`tenants` of model m".
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct WiderAccess {
-    /// Settings of format level 2. A rollback restores them only if its request says so.
-    pub to_confirm: Vec<String>,
-    /// Settings that the first release restores without a confirmation, as its users' scripts expect.
-    pub to_report: Vec<String>,
+/// The fields of tenants, apps and keys that have a comparison of their own here. Any other field counts as wider unless
+/// its change only narrows, or it is [neutral](NEUTRAL_FIELDS).
+const COMPARED_FIELDS: [&str; 19] = [
+    "allowed_ips",
+    "overrides",
+    "guardrails",
+    "mcp",
+    "labels",
+    "environment",
+    "limits",
+    "models",
+    "scenarios",
+    "allow_shadow",
+    "retain_prompts",
+    "provider_tools",
+    "content_log",
+    "provider_ids",
+    "residency",
+    "callers",
+    "prompts",
+    "store_responses",
+    "priority",
+];
+
+/// The fields that give no access, or that every rollback keeps.
+const NEUTRAL_FIELDS: [&str; 13] = [
+    "display_name",
+    "weight",
+    "score",
+    "second_worth",
+    "substitutes",
+    "idempotency_fallback",
+    "max_stale_s",
+    "max_objects",
+    "client_certificates",
+    "hash",
+    "certificate",
+    "person",
+    "app",
+];
+
+/// The settings that allow more after a change than before it, each as a phrase such as "`tenants` of model m".
+#[derive(Debug)]
+pub struct WiderAccess<'a> {
+    found: Vec<String>,
+    attributes: RuleAttributes<'a>,
 }
 
 /// The policies that bind a tenant, an app or a key: its own and those above it.
 pub(super) type PolicyChain<'a> = [Option<&'a CallerPolicy>; 3];
 
-impl WiderAccess {
+impl<'a> WiderAccess<'a> {
     /// Compares `next`, the content of an earlier epoch, with `current`. An object that was deleted since is compared
-    /// with its last version.
+    /// with its last version. Higher limits and budgets count too.
     #[must_use]
-    pub fn of_rollback(current: &Catalog, next: &Catalog, history: &EpochHistory) -> Self {
+    pub fn of_rollback(current: &'a Catalog, next: &Catalog, history: &EpochHistory) -> Vec<String> {
         let mut latest = current.clone();
         for change in history.previous_versions(next.epoch) {
             if matches!(change, Change::Put(_)) && current.object(&change.id()).is_none() {
@@ -40,31 +83,33 @@ impl WiderAccess {
         // The deletion of a content log cannot be undone.
         for (now, then) in current.tenants.diff(&next.tenants).filter_map(|one| Some((one.old?, one.new))) {
             let loss = crate::plan::deleted_log(now, then);
-            wider
-                .to_confirm
-                .extend(loss.map(|loss| format!("unlogged requests of tenant {} ({loss})", now.name)));
+            wider.found.extend(loss.map(|loss| format!("unlogged requests of tenant {} ({loss})", now.name)));
         }
         for key in current.keys.diff(&next.keys).filter(|one| one.old.is_none()).filter_map(|one| one.new) {
             if !key.revoked && latest.keys.get(&key.name).is_none_or(|last| !last.revoked) {
-                wider.to_report.push(format!("the deleted key {}", key.name));
+                wider.found.push(format!("the deleted key {}", key.name));
             }
         }
-        wider
+        for app in current.apps.diff(&next.apps).filter(|one| one.old.is_none()).filter_map(|one| one.new) {
+            let id = ObjectId::App(app.tenant.clone(), app.name.clone());
+            wider.confirm_if(app.personal_keys.is_some(), "personal_keys", &id);
+        }
+        wider.found.extend(bounds::raised(current, next));
+        wider.found
     }
 
     /// The settings of existing objects that allow more in `next` than in `current`.
     #[must_use]
-    pub fn of_change(current: &Catalog, next: &Catalog) -> Vec<String> {
-        let Self { to_confirm, to_report } = Self::compare(current, current, next);
-        [to_confirm, to_report].concat()
+    pub fn of_change(current: &'a Catalog, next: &Catalog) -> Vec<String> {
+        Self::compare(current, current, next).found
     }
 
     /// `latest` is `current` with any deleted objects that `next` is to be compared with.
-    fn compare(current: &Catalog, latest: &Catalog, next: &Catalog) -> Self {
-        let mut wider = Self::default();
+    fn compare(current: &'a Catalog, latest: &Catalog, next: &Catalog) -> Self {
+        let mut wider = Self { found: Vec::new(), attributes: RuleAttributes::of(current) };
         wider.add_offers(latest, next);
         wider.add_upstream_names(current, next);
-        wider.add_removed_routes(current, next);
+        wider.add_removed_offers(current, next);
         for (now, then) in latest.guardrails.diff(&next.guardrails).filter_map(|one| one.old.zip(one.new)) {
             for field in content::weakened_fields(now, then) {
                 wider.confirm_if(true, field, &ObjectId::Guardrail(Only(now.name.clone())));
@@ -72,32 +117,48 @@ impl WiderAccess {
         }
         for (now, then) in latest.tenants.diff(&next.tenants).filter_map(|one| one.old.zip(one.new)) {
             wider.add_tenant(now, then);
+            wider.add_other_fields([now, then].map(|one| CatalogObject::Tenant(one.clone())));
         }
         for (now, then) in latest.apps.diff(&next.apps).filter_map(|one| one.old.zip(one.new)) {
             let id = ObjectId::App(now.tenant.clone(), now.name.clone());
             wider.add_policies(&id, app_policies(latest, now), app_policies(next, then));
+            // An app without personal keys gives nobody one.
+            let mut now = now.clone();
+            now.personal_keys.0.take_if(|_terms| then.personal_keys.is_none());
+            wider.add_other_fields([now, then.clone()].map(CatalogObject::App));
         }
         for (now, then) in latest.keys.diff(&next.keys).filter_map(|one| one.old.zip(one.new)) {
             // Revocation is permanent, so such a key has no access after the rollback either.
             if !now.revoked && !then.revoked {
                 wider.add_key((latest, now), (next, then));
+                wider.add_other_fields([now, then].map(|one| CatalogObject::Key(one.clone())));
             }
         }
         wider
     }
 
     fn confirm_if(&mut self, is_wider: bool, field: &str, id: &ObjectId) {
-        self.to_confirm.extend(is_wider.then(|| format!("`{field}` of {id}")));
+        self.found.extend(is_wider.then(|| format!("`{field}` of {id}")));
     }
 
-    fn report_if(&mut self, is_wider: bool, field: &str, id: &ObjectId) {
-        self.to_report.extend(is_wider.then(|| format!("`{field}` of {id}")));
+    fn add_other_fields(&mut self, [now, then]: [CatalogObject; 2]) {
+        for field in widened_fields(&now, &then) {
+            let field = field.as_str();
+            self.confirm_if(
+                !COMPARED_FIELDS.contains(&field) && !NEUTRAL_FIELDS.contains(&field),
+                field,
+                &now.id(),
+            );
+        }
     }
 
     fn add_offers(&mut self, latest: &Catalog, next: &Catalog) {
         for (now, then) in latest.models.diff(&next.models).filter_map(|one| one.old.zip(one.new)) {
             let is_wider = has_more_tenants((latest, now), (next, then));
             self.confirm_if(is_wider, "tenants", &ObjectId::Model(now.name.clone()));
+            let is_revived =
+                now.policy.lifecycle.status == ModelStatus::Disabled && then.not_live().is_none();
+            self.confirm_if(is_revived, "status", &ObjectId::Model(now.name.clone()));
             let servers = now.policy.mcp.as_deref().zip(then.policy.mcp.as_deref());
             let approves_more = servers.is_some_and(|(now, then)| {
                 content::approves_more(now, then) || (then.forward.is_some() && then.forward != now.forward)
@@ -109,21 +170,39 @@ impl WiderAccess {
             self.confirm_if(is_wider, "tenants", &ObjectId::Group(now.name.clone()));
         }
         for (now, then) in latest.routes.diff(&next.routes).filter_map(|one| one.old.zip(one.new)) {
-            let is_wider = is_wider_audience(&now.policy.audience, &then.policy.audience);
-            self.confirm_if(is_wider, "tenants", &ObjectId::Route(now.name.clone()));
-            let drops_one = now.policy.guardrails.iter().any(|name| !then.policy.guardrails.contains(name));
-            self.confirm_if(drops_one, "guardrails", &ObjectId::Route(now.name.clone()));
+            self.add_route(now, &then.policy);
         }
     }
 
-    /// Adds the removed routes with guardrails whose names clients can still call.
-    fn add_removed_routes(&mut self, current: &Catalog, next: &Catalog) {
-        let removed = current.routes.diff(&next.routes).filter(|one| one.new.is_none());
-        for route in removed.filter_map(|one| one.old).filter(|route| !route.policy.guardrails.is_empty()) {
-            let is_callable = next.models.keys().any(|model| model.covers(route.name.as_str()))
-                || next.groups.contains_key(&route.name)
-                || next.routes.values().any(|other| other.aliases.contains(&route.name));
-            self.confirm_if(is_callable, "guardrails", &ObjectId::Route(route.name.clone()));
+    fn add_route(&mut self, route: &Route, then: &RoutePolicy) {
+        let id = &ObjectId::Route(route.name.clone());
+        let now = &route.policy;
+        self.confirm_if(is_wider_audience(&now.audience, &then.audience), "tenants", id);
+        self.confirm_if(!now.guardrails.iter().all(|name| then.guardrails.contains(name)), "guardrails", id);
+        self.confirm_if(!now.prompts.iter().all(|prompt| then.prompts.contains(prompt)), "prompts", id);
+        self.confirm_if(lifts_rule(&now.rules, &then.rules), "rules", id);
+    }
+
+    /// Adds the restrictions of the removed routes and models whose names clients can still call.
+    fn add_removed_offers(&mut self, current: &Catalog, next: &Catalog) {
+        for route in
+            current.routes.diff(&next.routes).filter(|one| one.new.is_none()).filter_map(|one| one.old)
+        {
+            let is_callable = |name: &ModelName| {
+                next.models.keys().any(|model| model == name || model.covers(name.as_str()))
+                    || next.has_target(name)
+                    || next.routes.values().any(|other| other.aliases.contains(name))
+            };
+            if route.aliases.iter().chain([&route.name]).any(is_callable) {
+                self.add_route(route, &RoutePolicy::default());
+            }
+        }
+        for model in
+            current.models.diff(&next.models).filter(|one| one.new.is_none()).filter_map(|one| one.old)
+        {
+            let is_revived = model.policy.lifecycle.status == ModelStatus::Disabled
+                && next.find_model(model.name.as_str()).is_some_and(|then| then.not_live().is_none());
+            self.confirm_if(is_revived, "status", &ObjectId::Model(model.name.clone()));
         }
     }
 
@@ -150,7 +229,7 @@ impl WiderAccess {
                     && is_new_way(other)
                     && has_more_tenants((current, private), (next, *other))
             });
-            self.to_confirm.extend(
+            self.found.extend(
                 found.map(|other| format!("private model {} through model {}", private.name, other.name)),
             );
         }
@@ -193,6 +272,17 @@ impl WiderAccess {
         self.confirm_if(redacts_less, "content_log.redact", id);
         let has_more_grants = then.storage.grants.iter().any(|grant| !now.storage.grants.contains(grant));
         self.confirm_if(has_more_grants, "provider_ids", id);
+        self.confirm_if(
+            !now.policy.prompts.iter().all(|one| then.policy.prompts.contains(one)),
+            "prompts",
+            id,
+        );
+        self.confirm_if(
+            now.storage.discards_responses && !then.storage.discards_responses,
+            "store_responses",
+            id,
+        );
+        self.confirm_if(then.priority < now.priority, "priority", id);
         let now = &now.steering;
         let then = &then.steering;
         let has_more_regions = is_wider_residency(&now.residency, &then.residency)
@@ -200,24 +290,19 @@ impl WiderAccess {
                 .countries
                 .keys()
                 .any(|from| is_wider_residency(&now.of_country(from), &then.of_country(from)));
-        self.report_if(has_more_regions, "residency", id);
+        self.confirm_if(has_more_regions, "residency", id);
     }
 
     fn add_key(&mut self, (latest, now): (&Catalog, &Key), (next, then): (&Catalog, &Key)) {
         let id = &ObjectId::Key(now.name.clone());
         self.add_policies(id, rules::caller_policies(latest, now), rules::caller_policies(next, then));
-        let ends_later =
-            now.expires().is_some_and(|end| then.expires().is_none_or(|restored| restored > end));
-        self.confirm_if(ends_later, "expires", id);
-        self.confirm_if(now.is_paused() && !then.is_paused(), "paused", id);
         let has_more_models =
             |listed: &[ModelName]| then.models.as_deref().is_none_or(|names| !are_covered(names, listed));
-        self.report_if(now.models.as_deref().is_some_and(has_more_models), "models", id);
-        self.report_if(then.debug && !now.debug, "debug", id);
-        self.report_if(then.tenant != now.tenant, "tenant", id);
+        self.confirm_if(now.models.as_deref().is_some_and(has_more_models), "models", id);
+        self.confirm_if(then.priority < now.priority, "priority", id);
     }
 
-    fn add_policies(&mut self, id: &ObjectId, now: PolicyChain<'_>, then: PolicyChain<'_>) {
+    fn add_policies<'p>(&mut self, id: &ObjectId, now: PolicyChain<'p>, then: PolicyChain<'p>) {
         let is_within = |inner: &[AddressRange], outer: &[AddressRange]| {
             inner.iter().all(|range| outer.iter().any(|wide| wide.includes(*range)))
         };
@@ -226,6 +311,16 @@ impl WiderAccess {
         self.confirm_if(!overrides(then).is_subset(&overrides(now)), "overrides", id);
         self.confirm_if(content::drops_guardrail(now, then), "guardrails", id);
         self.confirm_if(content::widens_mcp(now, then), "mcp", id);
+        let mut labels = now.into_iter().chain(then).flatten().flat_map(|policy| policy.labels.keys());
+        let is_relabelled = labels.any(|name| {
+            let [now, then] =
+                [now, then].map(|all| all.into_iter().flatten().find_map(|one| one.labels.get(name)));
+            now != then && self.attributes.has_label(name)
+        });
+        self.confirm_if(is_relabelled, "labels", id);
+        let [now, then] =
+            [now, then].map(|all| all.into_iter().flatten().find_map(|one| one.environment.clone()));
+        self.confirm_if(now != then && self.attributes.has_environment(), "environment", id);
     }
 }
 
@@ -260,6 +355,16 @@ fn leads_to(model: &Model, private: &Model, catalog: &Catalog) -> bool {
     };
     let base = private.policy.lora.as_ref().and_then(|lora| catalog.models.get(&lora.base));
     has_name && model.shares_upstream(base.unwrap_or(private))
+}
+
+/// Whether a rule that restricts calls is gone or changed, or a new rule before it could take its calls.
+fn lifts_rule(now: &RouteRules, then: &RouteRules) -> bool {
+    now.rules.iter().enumerate().filter(|(_at, rule)| rules::may_restrict(rule)).any(|(at, rule)| {
+        let is_harmless =
+            |other: &Rule| other.deny.is_some() || now.rules.iter().take(at).any(|one| one == other);
+        let mut rest = then.rules.iter().skip_while(|other| *other != rule && is_harmless(other));
+        rest.next() != Some(rule) || now.time_zone != then.time_zone
+    })
 }
 
 fn is_wider_audience(now: &Audience, then: &Audience) -> bool {

@@ -71,6 +71,7 @@ pub(super) fn merge_tenant_epochs(
                 forward: Arc::default(),
                 back: reverse_changes(sequence, is_used_elsewhere),
                 kind: Since(EpochKind::Merged),
+                replaced_urls: Since::default(),
             }));
         } else {
             merged.extend_from_slice(sequence);

@@ -1,13 +1,13 @@
 //! Plans the rollback of one epoch's change or of one object. Everything else keeps its current version.
 
-use base::Epoch;
+use base::{Epoch, Only};
 use serde_json::{Map, Value};
 use wire::catalog::{Catalog, Change, ObjectId, ObjectKind};
 
 use super::{PlanContext, edit, minimal, owners, resolve};
-use crate::EpochHistory;
 use crate::collect::CollectOrdered as _;
 use crate::yaml::export_item;
+use crate::{CredentialId, EpochHistory};
 
 /// The part of the configuration that a rollback restores.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +15,38 @@ pub enum RollbackScope {
     /// The fields that the following epoch changed.
     Change,
     Object(ObjectId),
+}
+
+impl RollbackScope {
+    /// Whether the rollback to epoch `to` restores the webhook's URL `of`, which a later epoch has replaced.
+    ///
+    /// # Errors
+    /// If the change to undo replaced it, and so did a later one.
+    pub fn restores_url(
+        &self,
+        history: &EpochHistory,
+        to: Epoch,
+        of: &CredentialId,
+    ) -> Result<bool, RevertError> {
+        let id = webhook(of);
+        if let Self::Object(own) = self {
+            return Ok(*own == id);
+        }
+        let change = Epoch(to.0.saturating_add(1));
+        match [to, change].map(|epoch| history.urls_of(epoch).get(of).copied()) {
+            [before, after] if before == after => Ok(false),
+            [_before, None] => Ok(true),
+            _again => Err(RevertError::Conflict(format!(
+                "{id}: webhook.url was changed again after epoch {change}; restore the whole object with \
+                 --object integration/{} --to {to}",
+                of.key
+            ))),
+        }
+    }
+}
+
+fn webhook(url: &CredentialId) -> ObjectId {
+    ObjectId::Integration(Only(url.key.clone()))
 }
 
 /// A partial rollback is not possible.
@@ -33,7 +65,7 @@ pub fn previous_epoch(history: &EpochHistory, current: &Catalog, id: &ObjectId) 
     let mut earlier = current.clone();
     for record in history.records().rev() {
         record.back.iter().cloned().for_each(|change| earlier.apply(change));
-        if form(&earlier, id) != now {
+        if form(&earlier, id) != now || record.replaced_urls.iter().any(|(of, _url)| webhook(of) == *id) {
             return Some(Epoch(record.epoch.0.saturating_sub(1)));
         }
     }

@@ -84,7 +84,8 @@ impl ReplicatedState {
             // A rollback also restores what tenants had set.
             let author =
                 context.filter(|_| !matches!(command, Command::Rollback { .. } | Command::Revert(_)));
-            self.imposed.0.follow(&catalog, &self.catalog, author.map(|context| &context.actor));
+            let level = self.level();
+            self.imposed.0.follow(&catalog, &self.catalog, author.map(|context| &context.actor), level);
         }
         let before = records.len();
         if let Command::Audit(audit) = command

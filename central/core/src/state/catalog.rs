@@ -15,18 +15,22 @@ use crate::access;
 use crate::cache_purge::CachePurge;
 use crate::catalog::{IndexedCatalog, budget_edits, missing_credentials};
 use crate::collect::CollectOrdered as _;
+use crate::history::CREDENTIALS_NOTE;
 use crate::plan::credentials::CredentialBindings;
 use crate::registration::RegistrationCommand;
 use crate::rollouts;
 use crate::tool_approvals::ApprovalChange;
 use crate::{
-    CatalogChange, CommandRejection, CommandReply, CredentialId, CredentialRefresh, EpochRecord, StateEffect,
+    CatalogChange, CommandRejection, CommandReply, CredentialId, CredentialRefresh, EpochRecord,
+    SealedSecret, StateEffect,
 };
 
 /// The next configuration, with budget IDs assigned.
 pub(super) struct CandidateCatalog {
     catalog: IndexedCatalog,
     budget_ids: BudgetIds,
+    /// See [`EpochRecord::replaced_urls`].
+    replaced_urls: Vec<(CredentialId, SealedSecret)>,
 }
 
 /// The author and reason of a change.
@@ -65,16 +69,13 @@ impl ReplicatedState {
         crate::tool_approvals::carry_over(&mut next, &self.catalog);
         rollouts::catalog::carry_over(&mut next, &self.catalog, |_all| true);
         let broken = rollouts::catalog::problems(&self.catalog, &next);
-        let next = self.candidate(next);
+        let mut next = self.candidate(next);
         let mut faults = self.validate(&next.catalog, &change.credentials);
         faults.extend(broken.iter().map(ToString::to_string));
         if !faults.is_empty() {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
-        if !change.credentials.is_empty() {
-            self.credentials.extend(change.credentials.iter().cloned());
-            effects.push(StateEffect::CredentialsChanged);
-        }
+        self.store_credentials(&mut next, &change.credentials, effects);
         let author = ChangeAuthor { by: change.by.clone(), note: change.note.clone() };
         let forward = self.catalog.changes_to(&next.catalog);
         match (forward.is_empty(), change.credentials.is_empty()) {
@@ -87,6 +88,30 @@ impl ReplicatedState {
                 self.publish_changes(now, next, forward, author, effects)
             }
         }
+    }
+
+    fn store_credentials(
+        &mut self,
+        next: &mut CandidateCatalog,
+        credentials: &[(CredentialId, SealedSecret)],
+        effects: &mut Vec<StateEffect>,
+    ) {
+        let keeps_urls = self.supports(Feature::BindingPolicies);
+        for (of, sealed) in credentials {
+            let replaced = self.credentials.insert(of.clone(), sealed.clone());
+            let url = replaced.filter(|_sealed| keeps_urls && of.is_webhook_url());
+            next.replaced_urls.extend(url.map(|url| (of.clone(), url)));
+        }
+        effects.extend((!credentials.is_empty()).then_some(StateEffect::CredentialsChanged));
+    }
+
+    /// The URLs of epoch `to` that the webhooks of `content` do not have now.
+    #[must_use]
+    pub fn earlier_urls(&self, to: Epoch, content: &Catalog) -> Vec<(CredentialId, SealedSecret)> {
+        let urls = self.history.urls_of(to).into_iter();
+        urls.filter(|(of, sealed)| of.is_used_in(content) && self.credentials.get(*of) != Some(*sealed))
+            .map(|(of, sealed)| (of.clone(), sealed.clone()))
+            .collect()
     }
 
     /// Restores an earlier epoch. Revoked and replaced secrets stay invalid, and issuers and role bindings stay as they are.
@@ -109,7 +134,8 @@ impl ReplicatedState {
             });
         };
         let author = ChangeAuthor { by: by.to_owned(), note: format!("rollback to epoch {to}") };
-        self.restore_content(now, old, true, author, effects)
+        let urls = self.earlier_urls(to, &old);
+        self.restore_content(now, (old, &urls), true, author, effects)
     }
 
     /// Restores some objects from epoch `to`, by the rules of [`Self::roll_back`].
@@ -128,14 +154,15 @@ impl ReplicatedState {
         let mut old = Catalog { epoch: *to, ..crate::keys::applied(&self.catalog, &change.changes) };
         crate::keys::carry_over(&mut old, &self.catalog);
         let author = ChangeAuthor { by: change.by.clone(), note: change.note.clone() };
-        self.restore_content(now, old, false, author, effects)
+        let urls = if self.supports(Feature::BindingPolicies) { change.credentials.as_slice() } else { &[] };
+        self.restore_content(now, (old, urls), false, author, effects)
     }
 
     /// Unless `old` is a whole epoch, it was never in force, so it is validated and aborts no rollout.
     fn restore_content(
         &mut self,
         now: ApplyTime,
-        mut old: Catalog,
+        (mut old, urls): (Catalog, &[(CredentialId, SealedSecret)]),
         is_whole: bool,
         author: ChangeAuthor,
         effects: &mut Vec<StateEffect>,
@@ -165,7 +192,7 @@ impl ReplicatedState {
         if !faults.is_empty() {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
-        let next = self.candidate_with(self.budget_ids_with(&returning, &old), old);
+        let mut next = self.candidate_with(self.budget_ids_with(&returning, &old), old);
         let mut faults = access::rollback_errors(&next.catalog);
         if !is_whole && faults.is_empty() {
             faults = self.validate(&next.catalog, &[]);
@@ -187,6 +214,7 @@ impl ReplicatedState {
             );
             return CommandReply::Refused(CommandRejection::Invalid(vec![fault]));
         }
+        self.store_credentials(&mut next, urls, effects);
         self.publish(now, next, author, effects)
     }
 
@@ -257,14 +285,10 @@ impl ReplicatedState {
             }
         }
         next.epoch = Epoch(self.catalog.epoch.0.saturating_add(1));
-        CandidateCatalog { catalog: self.catalog.successor(next), budget_ids }
+        CandidateCatalog { catalog: self.catalog.successor(next), budget_ids, replaced_urls: Vec::new() }
     }
 
-    fn validate(
-        &self,
-        next: &IndexedCatalog,
-        credentials: &[(CredentialId, crate::SealedSecret)],
-    ) -> Vec<String> {
+    fn validate(&self, next: &IndexedCatalog, credentials: &[(CredentialId, SealedSecret)]) -> Vec<String> {
         let unknown = credentials.iter().filter(|(of, _sealed)| !of.is_used_in(next));
         let unknown = unknown.map(|(of, _sealed)| format!("no {of} for a credential"));
         let sealed = |of: &CredentialId| {
@@ -337,7 +361,7 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         let forward = self.catalog.changes_to(&next.catalog);
-        if forward.is_empty() {
+        if forward.is_empty() && next.replaced_urls.is_empty() {
             return CommandReply::Unchanged(self.catalog.epoch);
         }
         self.publish_changes(now, next, forward, author, effects)
@@ -352,7 +376,7 @@ impl ReplicatedState {
         author: ChangeAuthor,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
-        let CandidateCatalog { catalog: next, budget_ids } = next;
+        let CandidateCatalog { catalog: next, budget_ids, replaced_urls } = next;
         let from = self.catalog.epoch;
         let epoch = next.epoch;
         let record = EpochRecord {
@@ -364,6 +388,7 @@ impl ReplicatedState {
             forward: Arc::new(forward.clone()),
             back: next.changes_to(&self.catalog),
             kind: base::Since::default(),
+            replaced_urls: base::Since(replaced_urls),
         };
         self.history.push(record, self.level());
         self.revoked = self.remembered(&next);
@@ -512,7 +537,7 @@ fn credentials_note(change: &CatalogChange) -> String {
     let more = change.credentials.len().saturating_sub(MAX_NAMED);
     named.extend((more > 0).then(|| format!("and {more} more")));
     let separator = if change.note.is_empty() { "" } else { "; " };
-    format!("{}{separator}replace the credential of {}", change.note, named.join(", "))
+    format!("{}{separator}{CREDENTIALS_NOTE}{}", change.note, named.join(", "))
 }
 
 /// Whether the IDs of sites, pools and residency classes may differ between two configurations.

@@ -173,7 +173,9 @@ impl ReplicatedState {
         self.catalog = self.catalog.successor(next);
         let by = by.to_owned();
         let kind = base::Since::default();
-        self.history.push(EpochRecord { epoch, stamp, at, by, note, forward, back, kind }, self.level());
+        let replaced_urls = base::Since::default();
+        let record = EpochRecord { epoch, stamp, at, by, note, forward, back, kind, replaced_urls };
+        self.history.push(record, self.level());
         self.uploads.clear();
         (self.catalog_stamp, self.nodes_stamp) = (stamp, stamp);
         Arc::make_mut(&mut self.regions).stamp = stamp;

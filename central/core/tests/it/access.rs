@@ -81,7 +81,7 @@ fn the_admin_api_shows_a_tenant_only_what_it_is_offered() {
 }
 
 /// The access that a rollback from one file to an earlier one gives back.
-fn wider(now: &str, then: &str) -> WiderAccess {
+fn wider(now: &str, then: &str) -> Vec<String> {
     let [now, then] = [now, then].map(|text| applied(&Catalog::default(), text));
     WiderAccess::of_rollback(&now, &then, &EpochHistory::default())
 }
@@ -115,8 +115,8 @@ fn a_rollback_needs_a_confirmation_exactly_if_it_lifts_a_restriction() {
     ] {
         let original = if FILE.contains(narrow) { narrow } else { wide };
         let [narrow, wide] = [narrow, wide].map(|text| FILE.replacen(original, text, 1));
-        assert_eq!(wider(&narrow, &wide).to_confirm, [setting]);
-        assert_eq!(wider(&wide, &narrow), WiderAccess::default(), "{setting}");
+        assert_eq!(wider(&narrow, &wide), [setting]);
+        assert_eq!(wider(&wide, &narrow), [""; 0], "{setting}");
     }
 }
 
@@ -131,21 +131,56 @@ fn a_rollback_must_not_open_a_private_model_under_another_name() {
     let wildcard = "{name: '*', provider: p}";
     let renamed = "{name: tuned, provider: p}";
     let both = file(&format!("{private}, {wildcard}"));
-    assert_eq!(wider(&both, &file(wildcard)).to_confirm, ["private model own through model *"]);
-    assert_eq!(wider(&both, &file(renamed)).to_confirm, ["private model own through model tuned"]);
-    assert_eq!(wider(&file(private), &both), WiderAccess::default());
-    assert_eq!(wider(&both, &file("{name: other, provider: p}")), WiderAccess::default());
+    assert_eq!(wider(&both, &file(wildcard)), ["private model own through model *"]);
+    assert_eq!(wider(&both, &file(renamed)), ["private model own through model tuned"]);
+    assert_eq!(wider(&file(private), &both), [""; 0]);
+    assert_eq!(wider(&both, &file("{name: other, provider: p}")), [""; 0]);
 }
 
+const RESTRICTED: &str = "
+providers: [{name: p, base_url: 'http://p'}]
+models: [{name: m, provider: p, status: disabled}, {name: n, provider: p, limits: {streams: 3}}, {name: '*', provider: p}]
+prompts: [{name: house, current: 1, versions: {1: Be brief.}}]
+guardrails: [{name: g, rules: [{name: w, words: [a, b], action: block}, {name: e, detect: email, action: mask}]}]
+tenants: [{name: acme, residency: [eu], prompts: [house], store_responses: false, priority: batch, weight: 2}]
+apps: [{tenant: acme, name: web, limits: {streams: 1}, labels: {plan: free, team: a}}]
+keys: [{name: k, tenant: acme, app: web, certificate: k, models: [n], debug: false}]
+budgets: [{name: b, tenant: acme, unit: usd, window: day, limit: 5, thresholds: [{at: 0.9, do: refuse}]}]
+routes: [{name: r, targets: [n], rules: [{name: closed, when: caller.labels.plan == 'free', deny: No.}]}]
+";
+
 #[test]
-fn settings_of_the_first_release_are_reported_without_a_confirmation() {
-    let now = FILE.replacen("{name: globex}", "{name: globex, residency: [eu]}", 1);
-    let now = now.replacen("app: web,", "app: web, models: [open],", 1);
-    let then = FILE.replacen("keys: [", "keys: [{name: old, tenant: acme, app: web, certificate: old}, ", 1);
-    let found = wider(&now, &then);
-    assert_eq!(
-        found.to_report,
-        ["`residency` of tenant globex", "`models` of key billing", "the deleted key old"]
-    );
-    assert!(found.to_confirm.is_empty(), "{found:?}");
+fn a_rollback_confirms_every_kind_of_restriction_but_no_tightening() {
+    for (narrow, wide, setting) in [
+        ("residency: [eu], ", "", "`residency` of tenant acme"),
+        ("prompts: [house], ", "", "`prompts` of tenant acme"),
+        ("store_responses: false", "retain_prompts: false", "`store_responses` of tenant acme"),
+        ("priority: batch, ", "", "`priority` of tenant acme"),
+        ("models: [n], ", "", "`models` of key k"),
+        ("debug: false", "debug: true", "`debug` of key k"),
+        ("keys: [", "keys: [{name: old, tenant: acme, app: web, certificate: old}, ", "the deleted key old"),
+        ("streams: 1", "streams: 2", "`limits` of app acme/web"),
+        ("streams: 3", "streams: 4", "`limits` of model n"),
+        (", status: disabled", "", "`status` of model m"),
+        ("[a, b]", "[a]", "`rules` of guardrail g"),
+        ("action: block", "action: mask", "`rules` of guardrail g"),
+        ("action: mask", "action: observe", "`rules` of guardrail g"),
+        ("limit: 5", "limit: 6", "`limit` of budget b"),
+        ("do: refuse", "do: warn", "`thresholds` of budget b"),
+        ("budgets: [", "# [", "`limit` of budget b"),
+        ("deny: No.", "min_quality: 1", "`rules` of route r"),
+        ("[{name: closed", "[{name: first, min_quality: 1}, {name: closed", "`rules` of route r"),
+        ("routes: [", "# [", "`rules` of route r"),
+    ] {
+        let wide = RESTRICTED.replacen(narrow, wide, 1);
+        assert_eq!(wider(RESTRICTED, &wide), [setting]);
+        assert_eq!(wider(&wide, RESTRICTED), [""; 0], "{setting}");
+    }
+    let rolled_back = |now, then| wider(RESTRICTED, &RESTRICTED.replacen(now, then, 1));
+    assert_eq!(rolled_back("plan: free", "plan: pro"), ["`labels` of app acme/web"]);
+    for (now, then) in
+        [("team: a", "team: b"), ("weight: 2", "weight: 3"), ("targets: [n]", "targets: [n, m]")]
+    {
+        assert_eq!(rolled_back(now, then), [""; 0], "{now}");
+    }
 }

@@ -253,6 +253,7 @@ fn edit_with(mesh: &mut MeshSnapshot, model: &str, epoch: u64, adjust: impl FnOn
         forward: Arc::new(vec![forward]),
         back: vec![back],
         kind: Since::default(),
+        replaced_urls: Since::default(),
     };
     mesh.edits.insert(0, Arc::new(record));
 }

@@ -227,7 +227,9 @@ async fn a_tenants_admin_tightens_but_never_loosens_what_an_operator_set() {
     for field in ["paused=true", "paused=false"] {
         team.lead("POST /v1/set", set("key", "given", field), 200).await;
     }
-    team.lead("POST /v1/delete", json!({"kind": "key", "names": ["given"]}), 200).await;
+    team.lead("POST /v1/delete", json!({"kind": "key", "names": ["given"]}), 403).await;
+    team.lead("POST /v1/set", set("key", "given", "revoked=true"), 200).await;
+    team.lead("POST /v1/delete", json!({"kind": "key", "names": ["own"]}), 200).await;
 
     team.operator(TERMS, json!({"groups": ["a", "b"], "models": ["m"], "budget": {"limit": 5}})).await;
     for wider in [
@@ -295,8 +297,7 @@ async fn a_tenants_admin_adds_no_app_while_an_operator_restricts_one() {
     let team = Team::start().await;
     let app = |name: &str| crate::files(&format!("apps: [{{tenant: acme, name: {name}}}]"));
     team.lead("POST /v1/apply", app("first"), 200).await;
-    let done = team.operator("/v1/set", set("app", "first", "limits.streams=1")).await;
-    assert!(done.to_string().contains("binds only app acme/first"), "{done}");
+    team.operator("/v1/set", set("app", "first", "limits.streams=1")).await;
     team.lead("POST /v1/apply", app("second"), 403).await;
     team.lead("POST /v1/keys", json!({"name": "own", "tenant": "acme", "app": "first"}), 200).await;
     team.operator("/v1/set", set("app", "first", "limits=null")).await;

@@ -118,7 +118,7 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
     let requests = [
         ("/v1/apply", files("apps: [{tenant: acme, name: mine}]"), 200, "1 to add"),
         ("/v1/set", edit("app", "mine", &["limits.streams=2"]), 200, "limits.streams"),
-        ("/v1/rollback", json!({"to": 2}), 200, "in force again"),
+        ("/v1/rollback", json!({"to": 2, "restore_access": true}), 200, "in force again"),
         ("/v1/set", edit("app", "mine", &["allowed_ips=[10.0.0.0/8]"]), 200, "allowed_ips"),
         ("/v1/rollback", json!({"to": 2}), 409, "taken away: `allowed_ips` of app acme/mine;"),
         (

@@ -19,7 +19,7 @@ pub(crate) struct RollbackArgs {
     /// Version to restore the object from [default: the one before its last change]
     #[arg(long, value_name = "VERSION", requires = "object")]
     pub(crate) to: Option<u64>,
-    /// Also lift restrictions added since, such as a model's `tenants` or `allowed_ips`
+    /// Also lift restrictions added since, such as a guardrail, a residency or a lower budget
     #[arg(long)]
     pub(crate) restore_access: bool,
     #[command(flatten)]

@@ -84,7 +84,7 @@ export function RollbackDialog({ epoch, onClose }) {
   return html`<${FormDialog} wide danger title=${alone ? `Undo version ${epoch}` : `Roll back to version ${to}`} onSubmit=${submit} onClose=${onClose} ...${dialog}>
     <p class="muted">
       ${alone ? "This is refused if a later version changed the same fields. " : `A new version gets the configuration from before version ${epoch}. Rollouts that began since are aborted. `}
-      Keys from the console or the API, revocations, credentials and roles stay as they are.
+      Keys from the console or the API, revocations, credentials and roles stay as they are. A webhook gets its earlier URL back.
     </p>
     <${Loaded} source=${detail} children=${plan} />
     ${asksAccess && html`<${Checkbox} label="Give back the access that is listed below" value=${restoreAccess} onValue=${setRestoreAccess} />`}

@@ -117,6 +117,7 @@ fn the_encoding_of_retained_epochs_does_not_change() {
         forward: Arc::default(),
         back: vec![Change::Remove(ObjectId::Tenant(acme()))],
         kind: Since(kind),
+        replaced_urls: Since::default(),
     });
     assert_golden(include_str!("../../golden/epochs.hex"), &Vec::from(records));
 }

@@ -90,10 +90,10 @@ fn a_deleted_object_is_compared_with_its_last_version() {
     log.change(vec![Change::Remove(ObjectId::Key("k".parse().unwrap()))]);
     let current = log.state.catalog();
     let history = log.state.history();
-    let to_confirm = |to| {
-        WiderAccess::of_rollback(current, &history.content(current, Epoch(to)).unwrap(), history).to_confirm
-    };
-    assert_eq!((to_confirm(1), to_confirm(2)), (vec!["`expires` of key k".to_owned()], Vec::new()));
+    let to_confirm =
+        |to| WiderAccess::of_rollback(current, &history.content(current, Epoch(to)).unwrap(), history);
+    assert_eq!(to_confirm(1), ["`expires` of key k", "the deleted key k"]);
+    assert_eq!(to_confirm(2), ["the deleted key k"]);
 }
 
 #[test]

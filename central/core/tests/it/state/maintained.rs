@@ -160,5 +160,5 @@ fn to_confirm(log: &Log) -> Vec<String> {
     let current = log.state.catalog();
     let history = log.state.history();
     let first = history.content(current, Epoch(1)).unwrap();
-    central_core::access::WiderAccess::of_rollback(current, &first, history).to_confirm
+    central_core::access::WiderAccess::of_rollback(current, &first, history)
 }

@@ -15,6 +15,8 @@ fn a_gateway_starts_from_its_export_and_reports_drift_until_that_change_is_undon
     json("tenants create later --budget 5");
     assert_eq!(drift(), Some(6));
     let undo = format!("config rollback --change {}", wrong["epoch"]);
+    assert!(stderr(&site.run(&format!("{undo} --mesh data"))).contains("`limits` of tenant a"));
+    let undo = format!("{undo} --restore-access");
     assert_eq!([&json(&undo)["changed"], &json(&undo)["changed"]], [true, false]);
     assert_eq!(drift(), Some(0));
     json("config rollback --object tenant/a");
@@ -22,7 +24,7 @@ fn a_gateway_starts_from_its_export_and_reports_drift_until_that_change_is_undon
     assert!(
         stderr(&site.run("config rollback --object tenant/b --mesh data")).contains("no earlier version")
     );
-    json("config rollback 1");
+    json("config rollback 1 --restore-access");
     assert_eq!((drift(), site.key_names()), (Some(0), vec!["later".to_owned()]));
 
     site.write("config.yaml", "tenants: [{name: a, owner: files}, {name: b, owner: files}]");
