@@ -32,11 +32,7 @@ impl SecretSource {
     /// Returns the secret, without the white space around a file's text. The error names the file.
     pub(crate) async fn read(&self, host: &Host) -> Result<String, String> {
         match self {
-            Self::File(path) => {
-                let bytes =
-                    runtime::read_text(host, path).await.map_err(|error| format!("{self}: {error}"))?;
-                Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
-            }
+            Self::File(path) => egress::secret_file::read(host, path).await,
             Self::Stored(secret) => Ok(secret.clone()),
         }
     }

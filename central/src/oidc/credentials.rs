@@ -41,8 +41,6 @@ impl IssuerCredential {
         let http = HttpClient::new(host, Some(UpstreamTls::load(host, self.authorities.as_deref()).await?))
             .direct_if_internal();
         let Some(file) = &self.token_file else { return Ok((http, None)) };
-        let token =
-            runtime::read_text(host, file).await.map_err(|error| format!("{}: {error}", file.display()))?;
-        Ok((http, Some(String::from_utf8_lossy(&token).into_owned())))
+        Ok((http, Some(egress::secret_file::read(host, file).await?)))
     }
 }

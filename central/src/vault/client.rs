@@ -211,10 +211,7 @@ impl VaultClient {
     }
 
     async fn read_file(&self, path: &Path) -> Result<String, VaultError> {
-        let read = runtime::read_text(&self.host, path).await;
-        let bytes =
-            read.map_err(|error| VaultError::Login(format!("cannot read {}: {error}", path.display())))?;
-        Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+        egress::secret_file::read(&self.host, path).await.map_err(VaultError::Login)
     }
 
     /// Returns the status and the body; null if the body is not JSON.

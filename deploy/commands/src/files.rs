@@ -141,6 +141,13 @@ pub(crate) fn read_limited(path: &Path, max_bytes: u64) -> Result<String, CliErr
     read_from(&path.display(), file, max_bytes)
 }
 
+/// Like [`read_limited`], for a file that holds one secret.
+pub(crate) fn read_secret(path: &Path, max_bytes: u64) -> Result<String, CliError> {
+    let text = read_limited(path, max_bytes)?;
+    let secret = egress::secret_file::parse(path, &text);
+    secret.map(str::to_owned).map_err(|why| CliError::new(crate::failure::ExitReason::Invalid, why))
+}
+
 /// Like [`read`], for standard input.
 pub(crate) fn read_stdin() -> Result<String, CliError> {
     read_from(&"standard input", io::stdin(), MAX_TEXT_BYTES)

@@ -82,7 +82,7 @@ pub(crate) fn holder(dir: &Path) -> Option<NodeIdentity> {
 
 fn read_token(file: Option<&Path>) -> Result<JoinToken, CliError> {
     let (place, text) = match file {
-        Some(file) => (file.display().to_string(), files::read_limited(file, MAX_TOKEN_FILE_BYTES)?),
+        Some(file) => (file.display().to_string(), files::read_secret(file, MAX_TOKEN_FILE_BYTES)?),
         None => {
             #[expect(clippy::disallowed_methods, reason = "the executable reads the environment")]
             let text = std::env::var(TOKEN_VARIABLE).map_err(|_unset| {

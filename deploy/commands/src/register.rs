@@ -85,7 +85,7 @@ pub(crate) fn run(arguments: &RegisterArgs) -> CliResult {
 
 fn token(arguments: &RegisterArgs) -> Result<String, CliError> {
     let text = match &arguments.token_file {
-        Some(file) => files::read_limited(file, MAX_FILE_BYTES)?,
+        Some(file) => files::read_secret(file, MAX_FILE_BYTES)?,
         None => environment::variable(TOKEN_VARIABLE)
             .map(|text| text.to_string_lossy().into_owned())
             .ok_or_else(|| {
@@ -122,7 +122,7 @@ fn announcement(arguments: &RegisterArgs) -> Result<Value, CliError> {
 
 fn credential(arguments: &RegisterArgs) -> Result<Option<String>, CliError> {
     let text = match &arguments.credential_file {
-        Some(file) => Some(files::read_limited(file, MAX_FILE_BYTES)?),
+        Some(file) => Some(files::read_secret(file, MAX_FILE_BYTES)?),
         None => environment::variable(CREDENTIAL_VARIABLE)
             .map(|text| text.to_string_lossy().into_owned())
             .filter(|text| !text.is_empty()),

@@ -17,7 +17,7 @@ const MAX_DEPTH: usize = 8;
 const MAX_ENTRIES: usize = 100_000;
 
 /// Maximum size of a file with a secret, in bytes. A 4096-bit RSA key in PEM has about 3,300.
-const MAX_SECRET_BYTES: u64 = 64 * 1024;
+pub(crate) const MAX_SECRET_BYTES: u64 = 64 * 1024;
 
 /// Replaces each directory by the configuration files below it, sorted by name.
 pub(crate) fn expand(paths: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
@@ -115,11 +115,8 @@ fn secret_path(source: &str, path: &str, variable: &impl Fn(&str) -> Option<Stri
 }
 
 fn read_secret(path: &Path) -> Result<String, String> {
-    let text = files::read_limited(path, MAX_SECRET_BYTES).map_err(|error| error.message().to_owned())?;
-    match text.trim() {
-        "" => Err(format!("{} is empty; put the secret in it", path.display())),
-        secret => Ok(secret.to_owned()),
-    }
+    let text = files::read_secret(path, MAX_SECRET_BYTES).map_err(|error| error.message().to_owned())?;
+    if text.is_empty() { Err(format!("{} is empty; put the secret in it", path.display())) } else { Ok(text) }
 }
 
 /// The error for files that cannot be applied.

@@ -33,10 +33,10 @@ impl BucketConfig {
     /// # Errors
     /// A message for the operator, which quotes nothing of the file.
     pub async fn read_key(host: &Host, file: &Path) -> Result<Credentials, String> {
-        let text = runtime::read_text(host, file)
+        let text = egress::secret_file::read(host, file)
             .await
             .map_err(|error| format!("`bucket.credential_file`: {error}"))?;
-        parse_key(&String::from_utf8_lossy(&text)).ok_or_else(|| {
+        parse_key(&text).ok_or_else(|| {
             "`bucket.credential_file` must hold one line, ACCESS_KEY_ID:SECRET_ACCESS_KEY".to_owned()
         })
     }

@@ -174,8 +174,8 @@ async fn headers(host: &Host, config: &CollectorConfig) -> Result<HeaderMap, Col
     }
     for (name, file) in &config.header_files {
         let setting = format!("traces.header_files.{name}");
-        let value = read(host, &setting, file).await?;
-        add(&setting, name, &value)?;
+        let value = crate::secret_file::read(host, file).await.map_err(|error| invalid(&setting, &error))?;
+        add(&setting, name, value.as_bytes())?;
     }
     Ok(headers)
 }

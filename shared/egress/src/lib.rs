@@ -29,6 +29,7 @@ mod pieces;
 mod pool;
 mod provider;
 mod replica;
+pub mod secret_file;
 mod serve;
 mod shared_limits;
 mod spans;

@@ -60,7 +60,7 @@ pub(super) fn read_token(dir: &ServeDirectory, arguments: &Serve) -> Result<Opti
         (Some(text), _, _) => ("--join".to_owned(), text.clone()),
         (None, Some(file), _) if !files::exists(file) && has_joined(dir) => return Ok(None),
         (None, Some(file), _) => {
-            (file.display().to_string(), files::read_limited(file, MAX_TOKEN_FILE_BYTES)?)
+            (file.display().to_string(), files::read_secret(file, MAX_TOKEN_FILE_BYTES)?)
         }
         (None, None, Some(text)) => (TOKEN_VARIABLE.to_owned(), text.to_string_lossy().into_owned()),
         (None, None, None) => return Ok(None),

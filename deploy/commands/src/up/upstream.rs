@@ -81,7 +81,7 @@ impl DemoUpstream {
 
 /// Reads an API key from a file.
 fn key(path: &Path) -> Result<String, CliError> {
-    let key = files::read(path)?.trim().to_owned();
+    let key = files::read_secret(path, crate::sources::MAX_SECRET_BYTES)?;
     if key.is_empty() || !key.chars().all(|c| c.is_ascii_graphic()) {
         let message = format!(
             "{} does not contain a valid key: expected one line of printable characters",

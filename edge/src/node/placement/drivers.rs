@@ -165,10 +165,8 @@ impl PlacementAgent {
             if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let mut request = Request::builder().method(&method).uri(path).header(CONTENT_TYPE, media_type);
         if let Some(file) = &api.token_file {
-            let token = runtime::read_text(&self.edge.host, file)
-                .await
-                .map_err(|error| format!("{}: {error}", file.display()))?;
-            request = request.header(AUTHORIZATION, [b"Bearer ", token.trim_ascii()].concat());
+            let token = egress::secret_file::read(&self.edge.host, file).await?;
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request
             .body(body.map_or_else(Bytes::new, |body| body.to_string().into()))
