@@ -178,10 +178,11 @@ impl Egress {
     }
 }
 
-/// Keeps the one header that selects features of the upstream. The others describe a single client or body.
+/// Keeps the headers that select features of the upstream, or its cache. The others describe a single client or body.
 fn without_client_headers(call: &CallHead) -> CallHead {
     let mut call = call.clone();
-    call.headers.retain(|(name, _value)| name == "openai-beta");
+    call.headers
+        .retain(|(name, _value)| name == "openai-beta" || name == crate::call::engine::TENANT_GENERATION);
     call
 }
 

@@ -2,7 +2,7 @@
 
 pub(crate) mod api;
 pub(crate) mod background;
-pub(crate) mod engine;
+pub mod engine;
 pub(crate) mod events;
 mod form;
 pub mod headers;

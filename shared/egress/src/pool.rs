@@ -3,7 +3,7 @@
 pub(crate) mod adapters;
 pub(crate) mod basic_check;
 pub(crate) mod connections;
-mod engine;
+pub(crate) mod engine;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod instance;

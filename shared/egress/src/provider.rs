@@ -6,7 +6,7 @@ use base::Name;
 use dialect::ApiAdapter;
 use upstream::{KeySettings, UpstreamLimits};
 use wire::call::ServeAt;
-use wire::catalog::{Catalog, DEFAULT_KEY, Provider, ProviderKey};
+use wire::catalog::{Catalog, DEFAULT_KEY, Model, Provider, ProviderKey, ServingPolicy};
 
 use crate::call::mcp;
 use crate::{Credential, Origin, Upstream, UpstreamKey};
@@ -53,12 +53,20 @@ pub fn provider_upstreams(
             probe: None,
             basic_check: None,
             lora_adapters: Arc::default(),
-            serving: Arc::default(),
+            serving: Arc::new(serving(model, provider)),
             policy: Arc::default(),
             queue: model.policy.queue,
             profile: model.profile_at(provider),
         })
         .collect()
+}
+
+/// Only the salt is set. A hosted service of the model catalogue gets none unless the model asks for it.
+fn serving(model: &Model, provider: &Provider) -> ServingPolicy {
+    let is_hosted = !matches!(provider.policy.catalogue.0.as_deref(), None | Some("none" | "self-hosted"))
+        && model.resolved_traits(Some(provider)).engine().is_none();
+    let cache_salt = model.serving.cache_salt.0.or_else(|| is_hosted.then_some(false));
+    ServingPolicy { cache_salt: cache_salt.into(), ..ServingPolicy::default() }
 }
 
 /// The provider's keys that have a secret. A single unnamed credential, or a cloud identity, is one key

@@ -118,7 +118,8 @@ section! {
     on_demand: optional(FLAG);
     /// A path at the replicas' host and port that must answer a GET with 2xx. It replaces the usual health check.
     health_path: optional(TEXT.parsed_by(path));
-    /// Gives each tenant its own `cache_salt`, and so its own prefix cache. Default: true at vLLM and SGLang.
+    /// Gives each tenant its own `cache_salt`, and so its own prefix cache. Default: true at any server that may be vLLM
+    /// or SGLang.
     cache_salt: optional(FLAG);
     /// Sends a client's `priority` to the servers instead of the gateway's. Default: false at vLLM and SGLang.
     client_priority: optional(FLAG);

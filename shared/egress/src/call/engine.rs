@@ -14,11 +14,15 @@ use wire::catalog::Operation;
 use super::source::{DeadlineTimer, RawBody};
 use super::{AttemptProgress, ExchangeError, UpstreamAttempt, large};
 use crate::credential::RequestAuth;
+use crate::pool::engine::SaltUse;
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
 use crate::{Egress, Payload};
 
 /// This header marks a call that joins the inputs of several tenants. It is not sent.
 pub(crate) const SEVERAL_TENANTS: &str = "x-portolan-several-tenants";
+
+/// This header has the generation of a tenant that is not the first of its name. It is not sent.
+pub const TENANT_GENERATION: &str = "x-portolan-tenant-generation";
 
 const SALT: &str = "cache_salt";
 const PRIORITY: &str = "priority";
@@ -43,17 +47,21 @@ impl Egress {
 impl UpstreamAttempt<'_> {
     pub(super) fn sets_engine_fields(&self, instance: &UpstreamInstance) -> bool {
         use Operation::{Chat, Completions, Embeddings, Extension, Rerank};
-        let serving = &instance.spec.serving;
-        let is_forced = serving.cache_salt.0 == Some(true) || serving.client_priority.0 == Some(false);
+        let has_fields = || {
+            instance.salt_use(self.shared.host.now()) != SaltUse::Never
+                || instance.spec.serving.client_priority.0 == Some(false)
+                || instance.engine().is_some()
+        };
         matches!(self.call.operation, Chat | Completions | Embeddings | Rerank | Extension)
-            && (is_forced || instance.engine().is_some())
+            && self.call.passthrough().is_none()
             && instance.spec.mapping().is_none()
             && !self.call.only_tokenizes()
             && self.shared.host.formats().supports(Feature::Engines)
+            && has_fields()
     }
 
-    /// Sends `body` with the gateway's fields. Older versions of vLLM refuse a priority unless they schedule by it, so
-    /// a refused request is sent once more without one.
+    /// Sends `body` with the gateway's fields. Older versions of vLLM refuse a priority unless they schedule by it, and
+    /// an unknown server may refuse a salt, so a refused request is sent once more without that field.
     pub(super) async fn send_to_engine(
         &self,
         permit: &InstancePermit,
@@ -62,25 +70,33 @@ impl UpstreamAttempt<'_> {
         attempt: &mut AttemptProgress,
     ) -> Result<(Response<RawBody>, Mono, Option<RequestAuth>), ExchangeError> {
         let body = if body.parts().is_some() { body.clone() } else { self.buffer_body().await?.into() };
-        let mut fields = self.engine_fields(permit.instance());
+        let instance = permit.instance();
+        let salt_use = instance.salt_use(self.shared.host.now());
+        let mut fields = self.engine_fields(instance, salt_use);
+        let is_optional = fields.salt.is_some() && salt_use != SaltUse::Always;
         let mut was_refused = false;
         loop {
             let edited = self.with_fields(body.clone(), fields.clone()).await?;
             let sent = self.send_body(permit, &edited, timer, attempt).await?;
             let status = sent.0.status();
             if was_refused && status.is_success() {
-                permit.instance().note_refused_priority();
+                instance.note_refused_priority();
+            }
+            if is_optional && status.is_success() {
+                instance.note_salt(fields.salt.is_some(), self.shared.host.now());
             }
             was_refused =
                 status == StatusCode::BAD_REQUEST && fields.priority.take().is_some_and(|value| value != 0);
-            if !was_refused {
+            let is_invalid = matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY);
+            let drops_salt = is_invalid && salt_use == SaltUse::Trial && fields.salt.take().is_some();
+            if !was_refused && !drops_salt {
                 return Ok(sent);
             }
             attempt.connected = None;
         }
     }
 
-    fn engine_fields(&self, instance: &UpstreamInstance) -> EngineFields {
+    fn engine_fields(&self, instance: &UpstreamInstance, salt_use: SaltUse) -> EngineFields {
         let serving = &instance.spec.serving;
         let is_engine = instance.engine().is_some();
         let overrides = instance.spec.request_for(self.call);
@@ -88,7 +104,7 @@ impl UpstreamAttempt<'_> {
             self.call.operation == Operation::Chat
                 && (overrides.set.contains_key(name) || overrides.remove.contains(name))
         };
-        let is_salted = serving.cache_salt.0.unwrap_or(is_engine) && !is_overridden(SALT);
+        let is_salted = salt_use != SaltUse::Never && !is_overridden(SALT);
         let removes_priority = !serving.client_priority.0.unwrap_or(!is_engine) && !is_overridden(PRIORITY);
         EngineFields {
             salt: is_salted.then(|| self.tenant_salt()),
@@ -101,7 +117,12 @@ impl UpstreamAttempt<'_> {
         let mut salt = hmac::Context::with_key(&self.shared.salt_key.load());
         salt.update(b"portolan cache salt\0");
         salt.update(self.call.tenant.as_str().as_bytes());
-        if self.call.headers.iter().any(|(name, _value)| name == SEVERAL_TENANTS) {
+        let header = |wanted: &str| self.call.headers.iter().find(|(name, _value)| name == wanted);
+        if let Some((_name, generation)) = header(TENANT_GENERATION) {
+            salt.update(b"@");
+            salt.update(generation);
+        }
+        if header(SEVERAL_TENANTS).is_some() {
             salt.update(format!(" {}", self.call.request).as_bytes());
         }
         salt.update(b"\0");

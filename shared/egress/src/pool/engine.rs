@@ -1,6 +1,8 @@
-//! Finds out which APIs and which priorities the version and the options of an inference engine allow.
+//! Finds out which APIs, salts and priorities the version and the options of an inference engine allow.
 
-use base::{Feature, ModelName, Priority};
+use std::time::Duration;
+
+use base::{Feature, ModelName, Mono, Priority};
 use serde_json::Value;
 use wire::catalog::Dialect;
 use wire::catalog::engine::Engine;
@@ -13,6 +15,20 @@ use crate::Egress;
 /// An API is used only if it has these fields. Engines ignore unknown ones, so a salt would be lost without an error.
 const REQUIRED_FIELDS: [&str; 2] = ["cache_salt", "chat_template_kwargs"];
 
+/// How long a server's reaction to a salt is remembered. Another program may take its place.
+const SALT_MEMORY: Duration = Duration::from_secs(60);
+
+/// Whether a server gets a cache salt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SaltUse {
+    Never,
+    Always,
+    /// The server may be an engine, and has just accepted a salt.
+    Accepted,
+    /// The server may be an engine, or one that refuses unknown fields.
+    Trial,
+}
+
 /// The observations of a server's engine.
 #[derive(Debug, Default)]
 pub(super) struct EngineFacts {
@@ -22,6 +38,8 @@ pub(super) struct EngineFacts {
     /// The value that ranks below 0 at `SGLang`, if it schedules by priority.
     low_priority: Option<i8>,
     refuses_priority: bool,
+    /// Whether the server took a salt, and when that was seen.
+    takes_salt: Option<(bool, Mono)>,
 }
 
 impl Egress {
@@ -40,6 +58,31 @@ impl UpstreamInstance {
         // Only a server with health checks is inspected, so a provider's requests take no lock here.
         let listed = self.spec.basic_check.as_ref().and_then(|_check| self.server().lock().engine.listed);
         listed.or_else(|| self.spec.profile.traits.engine())
+    }
+
+    /// A salt does not wait for the engine to be recognized, which can be slow or impossible.
+    pub(crate) fn salt_use(&self, now: Mono) -> SaltUse {
+        let spec = &self.spec;
+        if let Some(is_salted) = spec.serving.cache_salt.0.or_else(|| self.engine().map(|_known| true)) {
+            return if is_salted { SaltUse::Always } else { SaltUse::Never };
+        }
+        if spec.profile.traits.service.is_some() || !spec.may_list_models() || spec.dialect == Dialect::Ollama
+        {
+            return SaltUse::Never;
+        }
+        let server = self.server().lock();
+        match server.engine.takes_salt.filter(|(_takes, seen)| now.since(*seen) < SALT_MEMORY) {
+            // It is recognized as another program.
+            _any if server.answers_while_busy && server.engine.listed.is_none() => SaltUse::Never,
+            Some((true, _seen)) => SaltUse::Accepted,
+            Some((false, _seen)) => SaltUse::Never,
+            None => SaltUse::Trial,
+        }
+    }
+
+    /// Records that a request succeeded with a salt, or only without one.
+    pub(crate) fn note_salt(&self, is_taken: bool, now: Mono) {
+        self.server().lock().engine.takes_salt = Some((is_taken, now));
     }
 
     pub(super) fn has_detected_api(&self, dialect: Dialect) -> bool {

@@ -220,6 +220,53 @@ async fn a_recognized_engine_gets_a_salt_and_priorities_in_its_own_direction() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_unrecognized_server_gets_a_salt_at_once_unless_it_answers_only_without_one() {
+    let net = network::MemoryNetwork::new();
+    let is_strict = Arc::new(Lock::new(false));
+    let refuses = Arc::clone(&is_strict);
+    let fake = FakeUpstream::reading(&net, move |request| {
+        let is_refused = request.contains("invalid") || (*refuses.lock() && request.contains("cache_salt"));
+        vec![if is_refused { with_status("400 Bad Request", "", "{}") } else { ok(ANSWER) }]
+    })
+    .await;
+    let host = net.host();
+    host.formats().raise(base::level::NEWEST_LEVEL);
+    let egress = egress(&host, &[]);
+    egress.install(vec![upstream("r", &fake)]);
+    // Whether the call succeeds, and whether each of its requests has a salt.
+    let send = async |body: &'static str| {
+        let before = fake.requests().len();
+        let is_served = egress.serve(call(false), Bytes::from(body).into(), None).await.is_ok();
+        (
+            is_served,
+            fake.requests()[before..].iter().map(|sent| sent.contains("cache_salt")).collect::<Vec<_>>(),
+        )
+    };
+    assert_eq!(send(r#"{"invalid":1}"#).await, (false, vec![true, false]));
+    assert_eq!(send("{}").await, (true, vec![true]));
+    assert_eq!(send(r#"{"invalid":1}"#).await, (false, vec![true]));
+    *is_strict.lock() = true;
+    host.sleep(Duration::from_secs(61)).await;
+    assert_eq!([send("{}").await, send("{}").await], [(true, vec![true, false]), (true, vec![false])]);
+    *is_strict.lock() = false;
+    host.sleep(Duration::from_secs(61)).await;
+    assert_eq!(send("{}").await, (true, vec![true]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_tenant_of_a_name_has_another_salt() {
+    let pool = Pool::start(1, |_| {}).await;
+    pool.host.formats().raise(base::level::NEWEST_LEVEL);
+    let later = vec![(crate::call::engine::TENANT_GENERATION.to_owned(), b"7".to_vec())];
+    for headers in [Vec::new(), Vec::new(), later] {
+        pool.egress.serve(CallHead { headers, ..call(false) }, Bytes::from("{}").into(), None).await.unwrap();
+    }
+    let sent = pool.seen(0, CHAT);
+    let bodies: Vec<_> = sent.iter().map(|request| request.lines().last().unwrap()).collect();
+    assert!(bodies[0] == bodies[1] && bodies[0] != bodies[2] && !sent[2].contains("generation"), "{sent:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_engines_api_is_called_with_a_bearer_token_only_if_it_takes_a_salt() {
     for (field, is_called) in [("cache_salt", true), ("other", false)] {
         let pool =
