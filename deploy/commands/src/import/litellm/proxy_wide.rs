@@ -127,20 +127,22 @@ fn limit_concurrency(conversion: &mut Conversion<'_>, name: &str, list: &str) {
     conversion.grades.set(setting, Approximate, format!("a limit of the imported {list}"));
 }
 
-/// Gives each of several tenants or providers a budget that they share in `LiteLLM`.
+/// Divides a budget that several tenants or providers share in `LiteLLM`, so that their sum stays within it.
 fn shared_budget(
     conversion: &mut Conversion<'_>,
     (kind, names): (&str, &Vec<String>),
     limit: &Value,
     duration: Option<&Value>,
 ) {
+    let count = names.len() as u64;
+    let mut share = None;
     for name in names {
-        conversion.add_budget(&format!("all-{name}"), &json!({kind: name}), limit, duration);
+        share = conversion.add_share(&format!("all-{name}"), &json!({kind: name}), (limit, count), duration);
     }
-    if names.len() > 1 {
-        conversion
-            .grades
-            .not_enforced(limit, &format!("each {kind} has this budget, but their sum has none; divide it"));
+    if let Some(share) = share.filter(|_share| count > 1) {
+        let note =
+            format!("divided into strict budgets of ${share} for each of {count} {kind}s; adjust the shares");
+        conversion.grades.set(limit, Manual, note);
     }
 }
 
@@ -210,11 +212,21 @@ fn mcp_server(conversion: &mut Conversion<'_>, name: &str, server: &Value) -> Re
 impl Conversion<'_> {
     /// Adds a strict budget in dollars with the fields of `scope`.
     pub(super) fn add_budget(&mut self, label: &str, scope: &Value, limit: &Value, duration: Option<&Value>) {
+        self.add_share(label, scope, (limit, 1), duration);
+    }
+
+    /// As [`Self::add_budget`], for one of `count` equal shares of `limit`. Returns the share in dollars.
+    fn add_share(
+        &mut self,
+        label: &str,
+        scope: &Value,
+        (limit, count): (&Value, u64),
+        duration: Option<&Value>,
+    ) -> Option<String> {
         let period = duration.map_or_else(|| Some("total".to_owned()), |duration| window(duration.as_str()?));
-        let Some((amount, period)) = nano(limit, 0).zip(period) else {
-            return self
-                .grades
-                .not_enforced(limit, "it needs an amount such as 12.5, and a duration such as 30d");
+        let Some((amount, period)) = nano(limit, 0).and_then(|all| all.checked_div(count)).zip(period) else {
+            self.grades.not_enforced(limit, "it needs an amount such as 12.5, and a duration such as 30d");
+            return None;
         };
         for value in [limit].into_iter().chain(duration) {
             self.grades.set(value, Approximate, "a strict budget, which starts unspent");
@@ -224,5 +236,6 @@ impl Conversion<'_> {
         let fields =
             entries(Some(&terms)).chain(entries(Some(scope))).map(|(field, value)| (field, value.clone()));
         self.output.push("budgets", fields.collect());
+        Some(dollars(amount))
     }
 }

@@ -355,6 +355,27 @@ guardrails:
 }
 
 #[test]
+fn a_budget_of_the_whole_proxy_is_divided_among_tenants_or_providers() {
+    let config = "
+model_list:
+  - {model_name: a, litellm_params: {model: gpt-4o, api_key: os.environ/A, api_base: 'https://a.example/v1'}}
+  - {model_name: b, litellm_params: {model: gpt-4o, api_key: os.environ/B, api_base: 'https://b.example/v1'}}
+litellm_settings: {max_budget: 100, budget_duration: 30d}
+router_settings: {provider_budget_config: {openai: {budget_limit: 9, time_period: 1d}}}
+";
+    let keys =
+        json!([key("a", &json!({"team_id": "a"})), key("b", &json!({"team_id": "b"})), key("c", &json!({}))]);
+    let teams = json!([{"team_id": "a", "team_alias": "a"}, {"team_id": "b", "team_alias": "b"}]);
+    let imported = import(&[config, &keys.to_string(), &teams.to_string()]);
+    let limits = |scope: &str| -> Vec<_> {
+        let budgets = imported.config["budgets"].as_array().unwrap().iter();
+        budgets.filter(|one| one[scope].is_string()).map(|one| one["limit"].as_str().unwrap()).collect()
+    };
+    assert_eq!((limits("tenant"), limits("provider")), (vec!["33.333333333"; 3], vec!["4.5"; 2]));
+    assert!(imported.rows.iter().any(|row| row.note.contains("$4.5 for each of 2 providers")));
+}
+
+#[test]
 fn templates_are_filled_and_a_masked_credential_becomes_a_variable() {
     let config = "model_list: [{model_name: m, litellm_params: {model: 'openai/${M:-x}', litellm_credential_name: a-b}}]";
     let values = json!({"api_key": "sk****yz", "api_base": "http://gpu/v1"});
