@@ -18,6 +18,7 @@ use http::StatusCode;
 use telemetry::recent::{
     FilterField, RecentQuery, RequestFilter, SearchCursor, SearchQuery, SearchReply, TenantScope,
 };
+use wire::catalog::Catalog;
 use wire::exchange;
 
 use super::http::error::AdminError;
@@ -85,7 +86,8 @@ async fn search(
 ) -> ApiResult<api::RequestsResponse> {
     let reach = by.grants.reach(Permission::ReadUsage);
     let now = admin.host.wall();
-    let query = parse_query(pairs.clone(), &reach, now)?;
+    let catalog = admin.consensus.read(central_core::ReplicatedState::shared_catalog);
+    let query = parse_query(pairs.clone(), &reach, &catalog, now)?;
     let searching = Box::pin(search_sources(&admin, query, &reach, now));
     if !pairs.iter().any(|(name, value)| name == "live" && value == "true") {
         return searching.await.map(Json);
@@ -121,11 +123,20 @@ async fn search_sources(
     Ok(merged.finish(matches, reach))
 }
 
-fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Result<SearchQuery, AdminError> {
+fn parse_query(
+    pairs: Vec<(String, String)>,
+    reach: &Reach,
+    catalog: &Catalog,
+    now: WallMs,
+) -> Result<SearchQuery, AdminError> {
     let mut params = QueryReader::new(pairs)?;
     let text = params.take::<String>("q")?.unwrap_or_default();
-    let filter = RequestFilter::parse(&text, |name| usage::user(name).map(|hash| hash.to_string()))
-        .map_err(|why| AdminError::unprocessable(format!("q: {why}")))?;
+    let hashes = |name: &str| {
+        let people = usage::people_named(catalog, name);
+        Ok([usage::user(name)?].into_iter().chain(people).map(|hash| hash.to_string()).collect())
+    };
+    let filter =
+        RequestFilter::parse(&text, &hashes).map_err(|why| AdminError::unprocessable(format!("q: {why}")))?;
     let from = take_time(&mut params, "from", now)?;
     let to = take_time(&mut params, "to", now)?.unwrap_or(now);
     let from = from.unwrap_or_else(|| WallMs::from_millis(to.as_millis().saturating_sub(DEFAULT_RANGE_MS)));
@@ -174,7 +185,7 @@ mod tests {
 
     fn parse(pairs: &[(&str, &str)], reach: &Reach) -> Result<SearchQuery, String> {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        parse_query(pairs, reach, NOW).map_err(|error| error.message())
+        parse_query(pairs, reach, &Catalog::default(), NOW).map_err(|error| error.message())
     }
 
     #[test]

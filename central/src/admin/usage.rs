@@ -8,10 +8,13 @@ mod filters;
 mod spend;
 mod store;
 
+use std::collections::BTreeSet;
+
 use axum::Extension;
 use axum::extract::State;
 use base::{RequestId, UserHash, WallMs};
 use central_core::access::{Permission, Reach};
+use central_core::keys::personal::NAME_PREFIX;
 use ring::digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -19,7 +22,7 @@ use usage_store::{
     Dimension, GroupTotal, HOUR_MS, ListingCursor, MINUTE_MS, ReceiptQuery, UsageFilter, UsageQuery,
     UsageStoreError,
 };
-use wire::catalog::{Catalog, Tenant};
+use wire::catalog::{Catalog, Key, Tenant};
 
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
@@ -42,6 +45,8 @@ const MESH_DIMENSIONS: [Dimension; 2] = [Dimension::Provider, Dimension::Provide
 struct UsageParams {
     by: Vec<Dimension>,
     filter: UsageFilter,
+    /// The name in `user`, which may also be that of people with personal keys.
+    user: Option<String>,
     request: Option<RequestId>,
     limit: Option<usize>,
     cursor: Option<String>,
@@ -80,7 +85,7 @@ fn describe_filters(route: &mut Route) {
             &format!("The earliest end of a request: {TIME}. A report states the period that it covers."),
         )
         .query::<String>("until", &format!("The latest end of a request: {TIME}."))
-        .query::<String>("user", "Only this end user, by name.")
+        .query::<String>("user", "Only this end user or holder of personal keys, by name.")
         .query::<String>("user_hash", "Only this end user, by the 16 hexadecimal digits of the hash.")
         .query::<String>("label", "Only this label, as NAME=VALUE. It may be repeated, as may `tag`.")
         .query::<String>("cursor", "The `next` of the previous page.")
@@ -256,8 +261,9 @@ impl UsageParams {
         self
     }
 
-    /// Adds the tenant filter.
+    /// Adds the tenant filter, and the people that `user` names.
     fn within(mut self, reach: &Reach, catalog: &Catalog) -> Self {
+        self.filter.users.extend(self.user.iter().flat_map(|name| people_named(catalog, name)));
         if let Reach::Tenants(tenants) = reach {
             self.filter.tenants =
                 Some(tenants.iter().filter_map(|name| catalog.tenants.get(name)).map(Tenant::id).collect());
@@ -283,10 +289,11 @@ impl UsageParams {
                 self.filter.equal.push((Dimension::Label(name.parse()?), value.to_owned()));
             }
             "cursor" => self.cursor = Some(value.to_owned()),
-            "user" => self.filter.user = Some(user(value)?),
+            "user" => (self.filter.users, self.user) = ([user(value)?].into(), Some(value.to_owned())),
             "user_hash" => {
                 let hash = u64::from_str_radix(value, 16).ok().filter(|_hash| value.len() == 16);
-                self.filter.user = Some(UserHash(hash.ok_or("must be 16 hexadecimal digits")?));
+                let hash = UserHash(hash.ok_or("must be 16 hexadecimal digits")?);
+                (self.filter.users, self.user) = ([hash].into(), None);
             }
             "partial" => self.partial = value.parse().map_err(|_bad| "must be true or false")?,
             dimension => match dimension.parse() {
@@ -308,6 +315,18 @@ pub(super) fn user(name: &str) -> Result<UserHash, String> {
         return Err(format!("must have 1 to {} bytes", UserHash::MAX_NAME_BYTES));
     }
     Ok(UserHash::of_digest(digest::digest(&digest::SHA256, name).as_ref()))
+}
+
+/// The holders of personal keys who have this email address, or whom reports show under this name. Their calls have the
+/// hash of their identity, which no name that a client sends can have.
+pub(super) fn people_named(catalog: &Catalog, name: &str) -> BTreeSet<UserHash> {
+    let keys = catalog.keys.iter_from(NAME_PREFIX).map(|(_name, key)| key);
+    let people = keys.take_while(|key| key.name.as_str().starts_with(NAME_PREFIX)).filter_map(Key::person);
+    let name = name.trim_ascii();
+    let named = people.filter(|person| {
+        person.shown_name() == name || person.email.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name))
+    });
+    named.map(|person| person.user).collect()
 }
 
 /// Parses an RFC 3339 timestamp, a day (its start in UTC), or an age such as `30m`, `24h` or `7d`.
@@ -389,6 +408,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_name_selects_its_end_user_and_the_people_who_have_it() {
+        let person = wire::catalog::Person {
+            issuer: "corp".parse().unwrap(),
+            subject: "1".into(),
+            user: UserHash(7),
+            name: Some("Ann Lee".into()),
+            email: Some("ann@example.com".into()),
+            lapses: WallMs::default(),
+        };
+        let lifecycle =
+            wire::catalog::KeyLifecycle { person: Some(person.into()).into(), ..Default::default() };
+        let mut catalog = test_kit::fixtures::catalog();
+        let first = catalog.keys.values().next().unwrap().clone();
+        let key =
+            Key { name: "person-7".parse().unwrap(), lifecycle: Some(lifecycle.into()).into(), ..first };
+        catalog.keys.insert(key.name.clone(), key);
+        for (name, person) in [("Ann Lee", Some(7)), ("Ann@example.com", Some(7)), ("bob@example.com", None)]
+        {
+            let params = UsageParams::parse(&[("user".into(), name.into())], WallMs::default()).unwrap();
+            let expected = person.map(UserHash).into_iter().chain(user(name)).collect();
+            assert_eq!(params.within(&Reach::Mesh, &catalog).filter.users, expected, "{name}");
+        }
+    }
+
+    #[test]
     fn instants_are_given_as_such_or_as_how_long_ago() {
         let now = WallMs::from_millis(1_700_000_000_000);
         let read = |text| parse_time(text, now).map(WallMs::as_millis);
@@ -430,7 +474,7 @@ mod tests {
         assert_eq!(read("label", "a=b=c").unwrap().filter, read("label:a", "b=c").unwrap().filter);
         assert!(read("hour", "1").unwrap_err().contains("since and until"));
         assert!(read("user", " ").unwrap_err().contains("1 to 256 bytes"));
-        assert_eq!(read("user", "ann").unwrap().filter.user, read("user", " ann ").unwrap().filter.user);
+        assert_eq!(read("user", "ann").unwrap().filter.users, read("user", " ann ").unwrap().filter.users);
         assert!(read("request", "req_1").unwrap_err().contains("32 hexadecimal digits"));
         assert_eq!(read("by", "tenant,day").unwrap().by, [Dimension::Tenant, Dimension::Day]);
     }

@@ -8,7 +8,6 @@ use wire::ledger::Receipt;
 
 use crate::exchange::{StoredReceipt, select};
 use crate::query::{UsageFilter, visit_matching_dims};
-use crate::store::user_number;
 use crate::sums::to_sql_int;
 use crate::{UsageReader, UsageStoreError};
 
@@ -77,15 +76,14 @@ impl UsageReader {
         let after = listing
             .after
             .map_or((i64::MAX, i64::MAX), |cursor| (to_sql_int(cursor.at.as_millis()), cursor.place));
-        let user = listing.filter.user.map(user_number);
-        let of_user = user.map_or("?7 IS NULL", |_user| "user = ?7");
+        let of_user = listing.filter.user_condition();
         let mut marks = self.0.prepare(&format!(
             "SELECT at, place, dims FROM receipts WHERE at >= ? AND at < ? AND at <= ? AND (at, place) < (?, ?)
              AND {of_user} ORDER BY at DESC, place DESC LIMIT ?6"
         ))?;
         let mut read = self.0.prepare(&format!("{} WHERE place = ?", select()))?;
         let seen = to_sql_int(MAX_SCANNED as u64);
-        let mut rows = marks.query((since, until, after.0, after.0, after.1, seen, user))?;
+        let mut rows = marks.query((since, until, after.0, after.0, after.1, seen))?;
         let mut listed = ReceiptPage::default();
         let mut seen = 0;
         let mut last = None;

@@ -36,8 +36,8 @@ pub struct UsageFilter {
     pub is_exact: bool,
     /// Required values, none for time. An empty string matches an absent value.
     pub equal: Vec<(Dimension, String)>,
-    /// Calls of this end user.
-    pub user: Option<UserHash>,
+    /// Calls of one of these end users; empty for all calls.
+    pub users: BTreeSet<UserHash>,
     /// The tenants whose calls the reader may see; `None` for all.
     pub tenants: Option<BTreeSet<TenantId>>,
     /// The present name for each former name of a region. Filters and groups see only the present one.
@@ -64,9 +64,15 @@ impl UsageFilter {
     #[must_use]
     pub fn needs_receipts(&self, by: &[Dimension]) -> bool {
         self.is_exact
-            || self.user.is_some()
+            || !self.users.is_empty()
             || by.contains(&Dimension::User)
             || by.contains(&Dimension::Minute)
+    }
+
+    /// The SQL condition for `users` in the table of receipts.
+    pub(crate) fn user_condition(&self) -> String {
+        let numbers: Vec<_> = self.users.iter().map(|user| user_number(*user).to_string()).collect();
+        if numbers.is_empty() { "TRUE".to_owned() } else { format!("user IN ({})", numbers.join(", ")) }
     }
 
     pub(crate) fn matches(&self, dims: &Dimensions) -> bool {
@@ -124,7 +130,7 @@ impl UsageReader {
             scan.read_hours(&(first..end))?;
             return Ok(page(scan.groups, query));
         }
-        scan.read_receipts(query.filter.covered_period(), query.filter.user.map(user_number))?;
+        scan.read_receipts(query.filter.covered_period(), &query.filter.user_condition())?;
         Ok(TotalsPage { kept_from: kept_from(&transaction)?, ..page(scan.groups, query) })
     }
 

@@ -13,7 +13,6 @@ use self::groups::Groups;
 use self::scan::SpendScan;
 use crate::packs::Source;
 use crate::query::kept_from;
-use crate::store::user_number;
 use crate::sums::to_sql_int;
 use crate::{Dimension, HOUR_MS, ReceiptTotal, UsageFilter, UsageReader, UsageStoreError};
 
@@ -94,11 +93,15 @@ impl UsageReader {
         let steps = Steps::new(query)?;
         let start = query.hours.start.saturating_sub(query.hours.end.saturating_sub(query.hours.start));
         let hours = to_sql_int(start)..to_sql_int(query.hours.end);
-        let user = query.filter.user.map(user_number);
-        if query.by == Dimension::User || user.is_some() {
+        let has_users = !query.filter.users.is_empty();
+        if query.by == Dimension::User || has_users {
             let mut groups = Groups::read(&transaction, query, Source::Receipts)?;
             let mut scan = SpendScan::new(&transaction, Source::Receipts, &steps, &mut groups);
-            if user.is_some() { scan.read_rows(&hours, user) } else { scan.read_all(&hours) }?;
+            if has_users {
+                scan.read_rows(&hours, &query.filter.user_condition())
+            } else {
+                scan.read_all(&hours)
+            }?;
             return Ok(SpendPage { kept_from: kept_from(&transaction)?, ..scan.finish(query) });
         }
         let mut groups = Groups::read(&transaction, query, Source::Totals)?;

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     fn translate(text: &str) -> Option<Vec<SearchTerm>> {
-        terms(&RequestFilter::parse(text, |name| Ok(name.to_owned())).unwrap())
+        terms(&RequestFilter::parse(text, &|name| Ok(vec![name.to_owned()])).unwrap())
     }
 
     #[test]

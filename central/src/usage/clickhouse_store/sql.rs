@@ -77,7 +77,8 @@ pub(super) fn and_filter(filter: &UsageFilter) -> String {
         Dimension::Region => format!(" AND {} = {}", group_value(*dimension, filter), quote(text)),
         other => format!(" AND {}", equals(*other, text)),
     }));
-    conditions.extend(filter.user.map(|user| format!(" AND `user` = '{user}'")));
+    let users: Vec<_> = filter.users.iter().map(|user| format!("`user` = '{user}'")).collect();
+    conditions.extend((!users.is_empty()).then(|| format!(" AND ({})", users.join(" OR "))));
     conditions
 }
 

@@ -324,7 +324,7 @@ async fn compare_reports(node: &TestNode, rng: &mut Rng) {
     assert_same!(node, totals, |view, asked| view.totals(&asked), view.totals(asked));
     assert_same!(node, spend, |view, asked| view.spend(&asked), view.spend(asked));
     let of = [Dimension::Tenant, Dimension::Key, Dimension::Tag][rng.usize(..3)];
-    let filter = usage_store::UsageFilter { user: None, ..random::filter(rng) };
+    let filter = usage_store::UsageFilter { users: [].into(), ..random::filter(rng) };
     assert_same!(node, filter, |view, asked| view.values(of, &asked), view.values(of, asked));
 }
 

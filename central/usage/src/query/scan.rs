@@ -50,19 +50,14 @@ impl<'a> TotalsScan<'a> {
     }
 
     /// Reads the receipts of a period, optionally of one end user.
-    pub(super) fn read_receipts(
-        &mut self,
-        period: TimeRange,
-        user: Option<i64>,
-    ) -> Result<(), UsageStoreError> {
-        let of_user = user.map_or("?3 IS NULL", |_user| "user = ?3");
+    pub(super) fn read_receipts(&mut self, period: TimeRange, of_user: &str) -> Result<(), UsageStoreError> {
         let mut select = self.connection.prepare(&format!(
             "SELECT at / {MINUTE_MS}, dims, user, 1, {} FROM receipts WHERE {of_user} AND at >= ?1 AND at < ?2",
             sums::OF_RECEIPT
         ))?;
         let since = period.0.map_or(i64::MIN, |since| to_sql_int(since.as_millis()));
         let until = period.1.map_or(i64::MAX, |until| to_sql_int(until.as_millis()));
-        let mut rows = select.query((since, until, user))?;
+        let mut rows = select.query((since, until))?;
         while let Some(row) = rows.next()? {
             self.count(1, "receipts")?;
             let id: i64 = row.get(1)?;

@@ -60,18 +60,18 @@ impl<'a> SpendScan<'a> {
             let blobs = packs::blobs(self.connection, self.source, hour)?;
             let parts: Option<Vec<Part<'_>>> = blobs.iter().map(|blob| Part::parse(blob)).collect();
             let Some(parts) = parts else { continue };
-            self.read_rows(&(next..hour), None)?;
+            self.read_rows(&(next..hour), "TRUE")?;
             for part in parts {
                 part.decode(&mut rows);
                 self.add(hour, &rows)?;
             }
             next = hour + 1;
         }
-        self.read_rows(&(next..hours.end), None)
+        self.read_rows(&(next..hours.end), "TRUE")
     }
 
     /// Reads the rows of some hours. Receipts can be limited to one end user.
-    pub(super) fn read_rows(&mut self, hours: &Range<i64>, user: Option<i64>) -> Result<(), UsageStoreError> {
+    pub(super) fn read_rows(&mut self, hours: &Range<i64>, of_user: &str) -> Result<(), UsageStoreError> {
         if hours.is_empty() {
             return Ok(());
         }
@@ -79,12 +79,11 @@ impl<'a> SpendScan<'a> {
             Source::Totals => ("hours", "hour", 1),
             Source::Receipts => ("receipts", "at", to_sql_int(HOUR_MS)),
         };
-        let of_user = user.map_or("?3 IS NULL", |_user| "user = ?3");
         let mut select = self.connection.prepare_cached(&format!(
             "SELECT {} FROM {table} WHERE {of_user} AND {time} >= ?1 AND {time} < ?2",
             self.source.columns()
         ))?;
-        let rows = select.query((hours.start.saturating_mul(unit), hours.end.saturating_mul(unit), user))?;
+        let rows = select.query((hours.start.saturating_mul(unit), hours.end.saturating_mul(unit)))?;
         self.add_selected(rows)
     }
 

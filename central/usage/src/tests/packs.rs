@@ -92,7 +92,7 @@ fn from_rows(store: &UsageStore, query: &SpendQuery) -> SpendPage {
 
 /// Computes a report with hourly steps directly from the entries that a store counts.
 fn from_log(store: &UsageStore, log: &[EntryReceipts], query: &SpendQuery) -> SpendPage {
-    let of_receipts = query.by == Dimension::User || query.filter.user.is_some();
+    let of_receipts = query.by == Dimension::User || !query.filter.users.is_empty();
     let counted = span(if of_receipts { store.pruned().0 } else { 0 }, store.head().0);
     let has = |entry| counted.contains(entry) && !store.missing().iter().any(|gap| gap.contains(entry));
     let length = query.hours.end - query.hours.start;
@@ -103,7 +103,8 @@ fn from_log(store: &UsageStore, log: &[EntryReceipts], query: &SpendQuery) -> Sp
     {
         let dims = Dimensions::of(receipt);
         let hour = receipt.at.as_millis() / HOUR_MS;
-        let is_of_user = query.filter.user.is_none_or(|user| receipt.user == Some(user));
+        let is_of_user = query.filter.users.is_empty()
+            || receipt.user.is_some_and(|user| query.filter.users.contains(&user));
         let is_in_range = (query.hours.start - length..query.hours.end).contains(&hour);
         if !(is_of_user && is_in_range && query.filter.matches(&dims)) {
             continue;
@@ -167,7 +168,7 @@ fn query() -> impl Strategy<Value = SpendQuery> {
         let value = |dimension| (dimension, Dimensions::of(&like).text(dimension).to_owned());
         UsageFilter {
             equal: equal.into_iter().map(value).collect(),
-            user: like.user.filter(|_user| seed.is_multiple_of(5)),
+            users: like.user.filter(|_user| seed.is_multiple_of(5)).into_iter().collect(),
             tenants: seed.is_multiple_of(3).then(|| BTreeSet::from([like.tenant_id()])),
             ..UsageFilter::default()
         }

@@ -153,10 +153,13 @@ fn a_users_calls_are_listed_and_summed_from_receipts_as_long_as_these_are_kept()
     let mut store = filled();
     let whole = sum(&all_totals(&store));
     let of = |store: &UsageStore, user: u64| {
-        let filter = UsageFilter { user: Some(UserHash(1 << 63 | user)), ..UsageFilter::default() };
+        let filter = UsageFilter {
+            users: [UserHash(1 << 63 | user), UserHash(1 << 62)].into(),
+            ..UsageFilter::default()
+        };
         let listing = ReceiptQuery { filter: filter.clone(), after: None, limit: 1_000 };
         let listed = store.view().list(&listing).unwrap().receipts;
-        assert!(listed.iter().all(|(_edge, one)| one.user == filter.user));
+        assert!(listed.iter().all(|(_edge, one)| one.user == Some(UserHash(1 << 63 | user))));
         let question = UsageQuery { by: Dimension::ALL.to_vec(), filter, after: None, limit: 1_000 };
         let totals = store.view().totals(&question).unwrap();
         assert_eq!(sum(&totals.groups).cost, listed.iter().map(|(_edge, one)| one.cost.0).sum::<u64>());
@@ -168,7 +171,8 @@ fn a_users_calls_are_listed_and_summed_from_receipts_as_long_as_these_are_kept()
     let nobodys = all.filter(|(_edge, one)| one.user.is_none()).count();
     assert_eq!((calls + nobodys as u64, of(&store, 0).1), (whole.calls, None));
     let since = WallMs::from_millis(START + 10 * HOUR_MS + 1);
-    let filter = UsageFilter { since: Some(since), user: Some(UserHash(1 << 63)), ..UsageFilter::default() };
+    let filter =
+        UsageFilter { since: Some(since), users: [UserHash(1 << 63)].into(), ..UsageFilter::default() };
     let late = UsageQuery { by: vec![Dimension::Hour], filter, after: None, limit: 1_000 };
     let hours = store.view().totals(&late).unwrap().groups;
     let first: u64 = hours[0].values[0].parse().unwrap();

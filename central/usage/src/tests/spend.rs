@@ -47,7 +47,7 @@ fn both_periods_equal_the_totals_for_every_dimension_and_filter() {
         // Few enough combinations match for the lookup by index.
         equal(&[(Dimension::Key, "key-1"), (Dimension::Scenario, "support"), (Dimension::Tenant, "globex")]),
         UsageFilter { tenants: Some([word("acme")].into()), ..UsageFilter::default() },
-        UsageFilter { user: Some(UserHash((1 << 63) | 1)), ..UsageFilter::default() },
+        UsageFilter { users: [1, 2].map(|user| UserHash((1 << 63) | user)).into(), ..UsageFilter::default() },
     ];
     for filter in &filters {
         for by in Dimension::ALL.iter().filter(|by| !by.is_time()) {

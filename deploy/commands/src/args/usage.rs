@@ -78,7 +78,7 @@ pub(crate) struct UsageFilterArgs {
     /// Only requests with this tag; repeatable
     #[arg(long = "tag", value_name = "TAG")]
     pub(crate) tags: Vec<String>,
-    /// Only requests for this end user, as named by the application; totals cover retained receipts only
+    /// Only requests for this end user, as named by the application or by `--by user`; totals cover retained receipts only
     #[arg(long)]
     pub(crate) user: Option<String>,
     /// Only requests for the end user with this hash, as `--by user` shows it

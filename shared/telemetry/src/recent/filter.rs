@@ -67,15 +67,15 @@ pub enum Condition {
     SlowerThanUs(u64),
 }
 
-/// Turns an end user's name into the text of its hash.
-type UserHasher = fn(&str) -> Result<String, String>;
+/// Turns a name into the texts of the hashes of all end users who have it.
+type UserHasher<'a> = &'a dyn Fn(&str) -> Result<Vec<String>, String>;
 
 impl RequestFilter {
     /// Parses a query.
     ///
     /// # Errors
     /// The position of the first invalid term, and its valid forms.
-    pub fn parse(query: &str, hash_user: UserHasher) -> Result<Self, String> {
+    pub fn parse(query: &str, hash_user: UserHasher<'_>) -> Result<Self, String> {
         if query.len() > MAX_QUERY_BYTES {
             return Err(format!("must have at most {MAX_QUERY_BYTES} bytes"));
         }
@@ -108,27 +108,34 @@ impl RequestFilter {
 }
 
 impl FilterTerm {
-    fn parse(text: &str, hash_user: UserHasher) -> Result<Self, String> {
+    fn parse(text: &str, hash_user: UserHasher<'_>) -> Result<Self, String> {
         let (is_negated, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
         let (field, values) = match text.split_once(':') {
             Some(parts) => parts,
             None if text.starts_with("req_") => ("request", text),
             None => return Err("must be a request id or FIELD:VALUE, such as tenant:acme".to_owned()),
         };
-        let conditions = values.split(',').map(|value| Condition::parse(field, value, hash_user));
-        Ok(Self { is_negated, alternatives: conditions.collect::<Result<_, _>>()? })
+        let mut alternatives = Vec::new();
+        for value in values.split(',') {
+            if field == "user" {
+                let hashes = hash_user(value)?.into_iter();
+                alternatives.extend(hashes.map(|hash| Condition::Text(FilterField::UserHash, hash)));
+            } else {
+                alternatives.push(Condition::parse(field, value)?);
+            }
+        }
+        Ok(Self { is_negated, alternatives })
     }
 }
 
 impl Condition {
-    fn parse(field: &str, value: &str, hash_user: UserHasher) -> Result<Self, String> {
+    fn parse(field: &str, value: &str) -> Result<Self, String> {
         let (parsed, expected) = match field {
             "status" => (status(value), "a status such as 429 or 5xx"),
             "outcome" if value == "refused" => return Ok(Self::Mark(RequestMark::Refused)),
             "outcome" => (named(value).map(Self::Outcome), "complete, failed, refused, cut or caller_gone"),
             "is" => (named(value).map(Self::Mark), MARKS),
             "slower" => (micros(value).map(Self::SlowerThanUs), "a duration such as 500ms or 2s"),
-            "user" => return Ok(Self::Text(FilterField::UserHash, hash_user(value)?)),
             "operation" if !Operation::ALL.map(Operation::as_str).contains(&value) => {
                 let names = Operation::ALL.map(Operation::as_str).join(", ");
                 return Err(format!("needs one of {names} after `operation:`"));

@@ -4,8 +4,12 @@ use wire::ledger::Outcome;
 
 use super::*;
 
-fn hash_user(name: &str) -> Result<String, String> {
-    if name.is_empty() { Err("must have a name".to_owned()) } else { Ok(format!("hash-of-{name}")) }
+fn hash_user(name: &str) -> Result<Vec<String>, String> {
+    if name.is_empty() {
+        Err("must have a name".to_owned())
+    } else {
+        Ok(vec!["hash-of-a-namesake".to_owned(), format!("hash-of-{name}")])
+    }
 }
 
 fn region(name: &str) -> RegionName {
@@ -32,7 +36,7 @@ fn add(store: &RecentRequests, class: RecentClass, row: RequestRow) {
 }
 
 fn query(text: &str) -> SearchQuery {
-    let filter = RequestFilter::parse(text, hash_user).unwrap();
+    let filter = RequestFilter::parse(text, &hash_user).unwrap();
     SearchQuery { filter, to: WallMs::from_millis(3_600_000), limit: 1_000, ..SearchQuery::default() }
 }
 
@@ -110,7 +114,7 @@ fn a_mistake_is_named_by_its_position_and_not_quoted() {
         ("req_12", "term 1 needs req_ and 32"),
         (many.as_str(), "must have at most 32 values"),
     ] {
-        let error = RequestFilter::parse(text, hash_user).unwrap_err();
+        let error = RequestFilter::parse(text, &hash_user).unwrap_err();
         assert!(error.starts_with(expected) && !error.contains("secret"), "{text}: {error}");
     }
 }
@@ -118,7 +122,7 @@ fn a_mistake_is_named_by_its_position_and_not_quoted() {
 #[test]
 fn a_mutated_query_is_refused_or_reaches_the_edge_unchanged() {
     fuzzing::check_text(&["tenant:acme,b -status:4xx slower:20ms is:retry user:ann country:de"], |text| {
-        if let Ok(filter) = RequestFilter::parse(text, hash_user) {
+        if let Ok(filter) = RequestFilter::parse(text, &hash_user) {
             let sent = RecentQuery::Search(SearchQuery { filter, ..SearchQuery::default() });
             assert_eq!(
                 serde_json::from_str::<RecentQuery>(&serde_json::to_string(&sent).unwrap()).unwrap(),

@@ -77,7 +77,7 @@ pub(super) fn filter(rng: &mut Rng) -> UsageFilter {
         since: (rng.u8(..3) == 0).then(|| time(rng)),
         until: (rng.u8(..3) == 0).then(|| time(rng)),
         equal: (0..rng.u8(..3)).map(|_| value_of(rng, &like)).collect(),
-        user: like.user.filter(|_user| rng.u8(..6) == 0),
+        users: like.user.filter(|_user| rng.u8(..6) == 0).into_iter().collect(),
         tenants: (rng.u8(..4) == 0).then(|| (0..rng.u8(..4)).map(|_| receipt(rng).tenant_id()).collect()),
         ..UsageFilter::default()
     }
