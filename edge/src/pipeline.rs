@@ -156,6 +156,7 @@ async fn accept(
     request.arrival.share = request.arrival.connection.count_call(&request.caller)?;
     request.read_overrides()?;
     let mut received = receive::read(&edge.uploads, &edge.responses, &edge.admission, request, body).await?;
+    guardrails::tags::mask(request, Some(&received.call));
     // Idempotency comes before token limits and budgets, which the first call may have used up.
     match edge.idempotency.claim(request, &received.content).await? {
         ClaimOutcome::NoKey => {}

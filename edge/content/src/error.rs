@@ -14,6 +14,12 @@ pub enum ContentError {
     /// The texts cannot be read, for this reason.
     #[error("guardrails cannot inspect the content: {0}")]
     Uninspectable(&'static str),
+    /// The text of an attached file cannot be read, for this reason.
+    #[error("a file {0}")]
+    Document(&'static str),
+    /// A mask applies to the text of a PDF.
+    #[error("a PDF has a value to mask, and cannot be edited; send its text instead")]
+    Unmaskable,
     /// An event, or the buffered part of a stream, is too large.
     #[error("guardrails cannot inspect more than {limit} bytes at a time; ask for a shorter response")]
     TooLarge {

@@ -9,8 +9,8 @@
 //! | System prompts | [`insert_system_prompt`], [`hide_system_prompt`] | [`StreamFilter::hiding_prompt`] |
 //!
 //! Every string is a text unless its field is known to hold something else, so a new kind of part is inspected too.
-//! Images, audio and PDFs are reported as unread. An edit replaces one JSON value and keeps all other
-//! bytes. It depends only on that value, so the requests of a conversation keep their common prefix.
+//! A PDF is read but never edited, and images and audio are reported as unread. An edit replaces one JSON value and keeps
+//! all other bytes. It depends only on that value, so the requests of a conversation keep their common prefix.
 
 mod collect;
 mod error;
@@ -18,6 +18,7 @@ mod escapes;
 mod gate;
 pub mod limits;
 mod listing;
+pub mod pdf;
 mod prompt;
 mod restore;
 mod rules;
@@ -29,7 +30,10 @@ mod walk;
 pub use collect::{CollectedTexts, TextCollector};
 pub use error::ContentError;
 pub use gate::{GateMode, StreamGate};
-pub use listing::{ListedCall, ListedImage, Listing, Origin, list_texts, replace_texts};
+pub use listing::{
+    ListedCall, ListedImage, Listing, Origin, list_texts, replace_texts, replace_texts_reading,
+};
+pub use pdf::DocumentReader;
 pub use prompt::{PromptError, hide_system_prompt, insert_system_prompt, prefix_completion_prompt};
 pub use restore::{StreamRestorer, mask_known_values, restore_body};
 pub use rules::{RuleScanner, ScanCache, ScanOptions, StreamFilter, TextScan};

@@ -12,3 +12,12 @@ pub const MAX_HEADER_VALUE_BYTES: usize = 4_096;
 
 /// The bytes of the values that are restored in one response.
 pub const MAX_RESTORED_BYTES: usize = 64 << 20;
+
+/// The bytes to which a PDF's page, form or table of characters may expand.
+pub const MAX_PDF_STREAM_BYTES: usize = 4 << 20;
+
+/// The bytes to which a PDF's streams may expand together, apart from its images and fonts.
+pub const MAX_PDF_EXPANDED_BYTES: usize = 64 << 20;
+
+/// The bytes of the texts of all PDFs in one body.
+pub const MAX_DOCUMENTS_TEXT_BYTES: usize = 32 << 20;

@@ -17,6 +17,7 @@ use json::index::{JsonIndex, JsonKind, Value};
 
 use crate::error::{ContentError, Result};
 use crate::escapes::{looks_like_json, with_original_escapes, without_optional_escapes};
+use crate::pdf::DocumentReader;
 use crate::text::{Place, Text, TextEditor, TextKind, TextTraits};
 use crate::unique_keys::with_unique_keys_if_json;
 use crate::walk::{BodyKind, edit_body, has_identifier_form};
@@ -43,6 +44,7 @@ pub struct Listing {
     pub tools: Vec<serde_json::Value>,
     positions: BTreeMap<String, usize>,
     current: Origin,
+    documents: DocumentReader,
 }
 
 /// The place of a text: that of its first occurrence outside the history, or else of its first.
@@ -68,7 +70,7 @@ pub struct ListedImage {
 
 /// The texts that a guard changed, and their replacements.
 #[derive(Default)]
-pub(crate) struct Replacements<'a>(BTreeMap<&'a str, &'a str>);
+pub(crate) struct Replacements<'a>(BTreeMap<&'a str, &'a str>, DocumentReader);
 
 /// Lists the distinct texts of a body, as [`Listing::texts`] has them.
 ///
@@ -89,7 +91,21 @@ pub fn replace_texts(
     listed: &[Text],
     changed: &[String],
 ) -> Result<Option<Bytes>> {
-    let mut replacements = Replacements::new(listed, changed)?;
+    replace_texts_reading(kind, body, listed, changed, DocumentReader::default())
+}
+
+/// As [`replace_texts`], with another reader of PDFs.
+///
+/// # Errors
+/// Also [`ContentError::Unmaskable`], if the text of a PDF differs.
+pub fn replace_texts_reading(
+    kind: BodyKind,
+    body: &Bytes,
+    listed: &[Text],
+    changed: &[String],
+    documents: DocumentReader,
+) -> Result<Option<Bytes>> {
+    let mut replacements = Replacements(Replacements::new(listed, changed)?.0, documents);
     if replacements.is_empty() { Ok(None) } else { edit_body(kind, body, &mut replacements) }
 }
 
@@ -99,7 +115,15 @@ impl Listing {
     /// # Errors
     /// [`ContentError::Uninspectable`].
     pub fn of(kind: BodyKind, body: &[u8]) -> Result<Self> {
-        let mut listing = Self::default();
+        Self::reading(kind, body, DocumentReader::default())
+    }
+
+    /// As [`Self::of`], with another reader of PDFs.
+    ///
+    /// # Errors
+    /// As [`Self::of`], or that of the reader.
+    pub fn reading(kind: BodyKind, body: &[u8], documents: DocumentReader) -> Result<Self> {
+        let mut listing = Self { documents, ..Self::default() };
         edit_body(kind, body, &mut listing)?;
         if matches!(kind, BodyKind::Request(_)) {
             listing.tools = tools::definitions(body);
@@ -152,6 +176,10 @@ impl TextEditor for Listing {
         Ok(None)
     }
 
+    fn documents(&self) -> Option<&DocumentReader> {
+        Some(&self.documents)
+    }
+
     fn enter(&mut self, place: Place) {
         self.current.place = place;
     }
@@ -185,7 +213,7 @@ impl<'a> Replacements<'a> {
             return Err(ContentError::Uninspectable("a guard returned the wrong number of texts"));
         }
         let pairs = listed.iter().zip(changed).map(|(old, new)| (old.text.as_str(), new.as_str()));
-        Ok(Self(pairs.filter(|(old, new)| old != new).collect()))
+        Ok(Self(pairs.filter(|(old, new)| old != new).collect(), DocumentReader::default()))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -201,6 +229,10 @@ impl<'a> Replacements<'a> {
 impl TextEditor for Replacements<'_> {
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>> {
         Ok(self.apply(text, traits))
+    }
+
+    fn documents(&self) -> Option<&DocumentReader> {
+        Some(&self.1)
     }
 
     fn drops_tokens(&self) -> bool {

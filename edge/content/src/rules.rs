@@ -12,6 +12,7 @@ use json::Edits;
 use json::index::Value;
 
 use crate::error::{ContentError, Result};
+use crate::pdf::DocumentReader;
 use crate::text::{BLOCKED_NOTICE, Place, TextEditor, TextKind, TextTraits, starts_as_json};
 use crate::walk::{BodyKind, edit_body};
 pub use filter::StreamFilter;
@@ -24,6 +25,7 @@ pub struct RuleScanner {
     tally: Tally,
     drops_tokens: bool,
     options: ScanOptions,
+    documents: DocumentReader,
     place: Place,
     unread_parts: u64,
 }
@@ -54,6 +56,7 @@ impl RuleScanner {
             sets,
             drops_tokens,
             options: ScanOptions::default(),
+            documents: DocumentReader::default(),
             place: Place::default(),
             unread_parts: 0,
         }
@@ -63,6 +66,12 @@ impl RuleScanner {
     #[must_use]
     pub fn with_options(self, options: ScanOptions) -> Self {
         Self { options, ..self }
+    }
+
+    /// Replaces the default reader of PDFs.
+    #[must_use]
+    pub fn reading(self, documents: DocumentReader) -> Self {
+        Self { documents, ..self }
     }
 
     /// The place in a request at which the scan ended.
@@ -142,6 +151,10 @@ impl TextEditor for RuleScanner {
             self.tally.record(0, &findings, traits.is_repeat)?;
         }
         Ok(is_done)
+    }
+
+    fn documents(&self) -> Option<&DocumentReader> {
+        Some(&self.documents)
     }
 
     fn enter(&mut self, place: Place) {

@@ -8,6 +8,7 @@ use json::index::Value;
 
 use crate::error::Result;
 use crate::escapes::looks_like_json;
+use crate::pdf::DocumentReader;
 use crate::unique_keys::{with_unique_keys_after_change, with_unique_keys_if_json};
 
 /// Replaces a blocked text in a conversation's history.
@@ -87,6 +88,11 @@ pub(crate) trait TextEditor {
     /// replacement of that overrides any `edits` inside it.
     fn edit_in_place(&mut self, _value: Value<'_>, _traits: TextTraits, _edits: &mut Edits) -> Result<bool> {
         Ok(false)
+    }
+
+    /// The reader of PDFs, whose texts then go to [`Self::edit`]. `None` if files other than texts are passed over.
+    fn documents(&self) -> Option<&DocumentReader> {
+        None
     }
 
     /// Announces the place of the texts that follow.

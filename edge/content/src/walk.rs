@@ -10,8 +10,10 @@ use json::{Edits, IndexedJson};
 use wire::catalog::Operation;
 
 use crate::error::{ContentError, Result};
-use crate::text::{Place, TextEditor, TextKind, TextTraits, voided_signature};
-use document::{FileEncoding, TextDocument, is_text_type};
+use crate::pdf;
+use crate::text::{BLOCKED_NOTICE, Place, TextEditor, TextKind, TextTraits, voided_signature};
+pub(crate) use document::decode_base64;
+use document::{FileEncoding, InlineFile};
 use fields::{Handling, Part, is_identifier};
 pub(crate) use fields::{has_identifier_form, repeats_reasoning};
 
@@ -129,7 +131,8 @@ impl<E: TextEditor> Walker<'_, E> {
     pub(crate) fn response(&mut self, root: Value<'_>, is_repeat: bool) -> Result<()> {
         let scope = Scope::of(TextKind::Assistant).repeated(is_repeat);
         root.members().try_for_each(|(key, value)| match fields::of_response(&key, value, root)? {
-            Handling::Unread => self.unread(root, &key, value, scope),
+            Handling::File(encoding) if self.file(value, encoding, scope)? => Ok(()),
+            Handling::File(_) | Handling::Unread => self.unread(root, &key, value, scope),
             handling => self.member(handling, value, scope),
         })
     }
@@ -183,12 +186,13 @@ impl<E: TextEditor> Walker<'_, E> {
             Handling::Media => self.value(value, Scope { is_media: true, ..scope }),
             Handling::Json(kind) => self.json(value, scope.with_kind(kind)),
             Handling::PartsOrJson => self.parts_or_json(value, scope),
+            Handling::Variables => value.children().try_for_each(|one| self.parts_or_json(one, scope)),
             Handling::Setting => self.setting(value, scope.with_kind(TextKind::ToolDefinition)),
             Handling::Values => self.values(value, scope.with_kind(TextKind::ToolDefinition)),
             Handling::Unread => self.editor.unread(&|| None),
             Handling::Id if !is_identifier(value) => self.bundle(value, Some(scope), scope.newest.is_some()),
             Handling::Id | Handling::Signature => self.bundle(value, None, scope.newest.is_some()),
-            Handling::File(encoding) if self.text_file(value, encoding, scope)? => Ok(()),
+            Handling::File(encoding) if self.file(value, encoding, scope)? => Ok(()),
             Handling::File(_not_text) => self.editor.unread(&|| None),
             Handling::Tokens => {
                 if self.editor.drops_tokens() {
@@ -218,7 +222,7 @@ impl<E: TextEditor> Walker<'_, E> {
         self.editor.visit(object);
         for (key, value) in object.members() {
             match part.handling(&key, value)? {
-                Handling::File(encoding) if self.text_file(value, encoding, scope)? => {}
+                Handling::File(encoding) if self.file(value, encoding, scope)? => {}
                 Handling::File(_) | Handling::Unread => {
                     self.editor.unread(&|| part.image_url(&key, value, scope.is_in_image))?;
                 }
@@ -236,16 +240,28 @@ impl<E: TextEditor> Walker<'_, E> {
         self.editor.unread(&|| Part::read(object, scope.traits.kind, true).ok()?.image_url(key, value, false))
     }
 
-    /// Visits a file if it is text, and returns whether it is.
-    fn text_file(&mut self, value: Value<'_>, encoding: FileEncoding, scope: Scope) -> Result<bool> {
+    /// Visits the text of a file, and returns whether that is all of it.
+    fn file(&mut self, value: Value<'_>, encoding: FileEncoding, scope: Scope) -> Result<bool> {
         let written = value.text();
-        let Some(document) = TextDocument::decode(&written, encoding)? else { return Ok(false) };
-        if let Some(edited) =
-            self.editor.edit(&document.text, scope.traits_of(value).of_string(&document.text))?
-        {
-            self.edits.replace_with_string(value.span(), &document.encode(&edited));
+        let (header, file) = InlineFile::decode(&written, encoding)?;
+        let traits = scope.traits_of(value);
+        let (edited, is_complete) = match (file, self.editor.documents()) {
+            (InlineFile::Text(text), _) => (self.editor.edit(&text, traits.of_string(&text))?, true),
+            (InlineFile::Pdf(base64), Some(documents)) => {
+                let read = documents.read(base64)?;
+                match self.editor.edit(&read.text, traits)? {
+                    Some(edited) if edited == BLOCKED_NOTICE => (Some(pdf::with_notice()), true),
+                    Some(edited) if edited != read.text => return Err(ContentError::Unmaskable),
+                    _kept => (None, read.is_complete),
+                }
+            }
+            (InlineFile::Other, Some(_documents)) => return Err(document::UNKNOWN_FORMAT),
+            (InlineFile::Media, _) | (_, None) => (None, false),
+        };
+        if let Some(edited) = edited {
+            self.edits.replace_with_string(value.span(), &document::encode(header, &edited));
         }
-        Ok(true)
+        Ok(is_complete)
     }
 
     fn string(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
@@ -343,7 +359,7 @@ impl<E: TextEditor> Walker<'_, E> {
         }
         let [type_name, media_type, action, task] = value.fields(["type", "mimeType", "action", "taskId"])?;
         let is_media = matches!(&*text_of(type_name), "image" | "audio");
-        let is_text = is_text_type(&text_of(media_type));
+        let encoding = FileEncoding::of_type(&text_of(media_type));
         for (key, member) in value.members().filter(|(key, _member)| !skipped.contains(&&**key)) {
             match (&*key, member.kind() == JsonKind::String) {
                 ("arguments" | "structuredContent" | "input" | "data", false) => self.json(member, scope)?,
@@ -357,13 +373,15 @@ impl<E: TextEditor> Walker<'_, E> {
                     | "io.modelcontextprotocol/serverInfo",
                     false,
                 ) => self.member(Handling::Setting, member, scope)?,
-                ("blob", true) if is_text => {
-                    self.member(Handling::File(FileEncoding::TextBase64), member, scope)?;
+                ("blob" | "data", true) if key == "blob" || is_media => {
+                    let unnamed =
+                        if is_media { FileEncoding::MediaBase64 } else { FileEncoding::UnknownBase64 };
+                    if !self.file(member, encoding.unwrap_or(unnamed), scope)? {
+                        self.unread(value, &key, member, scope)?;
+                    }
                 }
-                ("blob", true) => self.unread(value, &key, member, scope)?,
                 ("requestState" | "progressToken" | "requestId" | "nextCursor", true) => {}
                 ("taskId" | "createdAt" | "lastUpdatedAt", true) if task.is_some() => {}
-                ("data", true) if is_media => self.unread(value, &key, member, scope)?,
                 (
                     "type" | "role" | "method" | "level" | "mimeType" | "resultType" | "cacheScope"
                     | "action" | "mode" | "stopReason" | "id" | "toolUseId" | "elicitationId",

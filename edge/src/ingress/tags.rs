@@ -10,7 +10,7 @@ pub(crate) const HEADERS: [&str; 2] = ["x-portolan-tags", "x-litellm-tags"];
 pub(crate) const EXPECTED: &str =
     "a list of at most 16 tags in all, each one line of at most 128 bytes of UTF-8";
 pub(crate) const MAX_TAGS: usize = 16;
-const MAX_TAG_BYTES: usize = 128;
+pub(crate) const MAX_TAG_BYTES: usize = 128;
 
 /// Reads the tags of all headers.
 ///

@@ -8,12 +8,15 @@
 //! | [`response`], [`stream`] | Check a response in the client's API, before it is settled or stored. |
 //! | [`check`] | Runs the rules and then the external guards over one body. |
 //! | [`scans`] | Keeps the rules' findings for the texts that conversations repeat. |
+//! | [`documents`] | Reads PDFs off the worker threads, and keeps their texts. |
+//! | [`tags`] | Masks the tags and the scenario that records show. |
 //! | [`external`] | Calls external guards. |
 //! | [`reversible`] | Gives masked values placeholders, and restores them in the response. |
 //! | [`results`] | Records results, and turns them into errors for clients. |
 //! | [`log`] | Keeps redacted texts on disk. |
 
 mod check;
+mod documents;
 mod external;
 pub(crate) mod log;
 mod request;
@@ -22,6 +25,7 @@ mod results;
 mod reversible;
 mod scans;
 pub(crate) mod stream;
+pub(crate) mod tags;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -73,6 +77,7 @@ pub(crate) struct Guardrails {
     pub(crate) log: ContentLogger,
     verdicts: VerdictCache,
     scans: scans::ScanTable,
+    documents: documents::DocumentCache,
 }
 
 /// The guardrails, prompts and content log of one call. Dropping it emits the metrics and the log entry.
@@ -131,13 +136,15 @@ impl Guardrails {
             log: ContentLogger::start(host, data.join("content"), snapshots, &metrics.guardrails, stop),
             verdicts: VerdictCache::default(),
             scans: scans::new_table(),
+            documents: documents::DocumentCache::new(),
         }
     }
 
-    /// Removes the verdicts and scans that may no longer be kept.
+    /// Removes the verdicts, scans and texts that may no longer be kept.
     pub(crate) fn sweep(&self, retention: &Retention<'_>) {
         self.verdicts.sweep(retention);
         self.scans.sweep(retention);
+        self.documents.texts.sweep(retention);
     }
 }
 

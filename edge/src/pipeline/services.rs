@@ -177,7 +177,9 @@ impl Edge {
                 identity::client_credential::read(&arrival.headers, api, caller.snapshot()).map(Arc::new);
         }
         let details = RequestDetails { identified: Some(self.host.now()), ..RequestDetails::default() };
-        Ok(CallRequest { arrival, caller, details })
+        let mut request = CallRequest { arrival, caller, details };
+        super::guardrails::tags::mask(&mut request, None);
+        Ok(request)
     }
 
     /// Authenticates `key` and applies the residency rules of the client's location.

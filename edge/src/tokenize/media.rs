@@ -11,7 +11,7 @@ use dialect::view::MediaType;
 use dialect::wav::{Mp3Scanner, Recording};
 use json::IndexedJson;
 use lopdf::content::Content;
-use lopdf::{Document, LoadOptions, Object, Stream};
+use lopdf::{Object, Stream};
 use runtime::Host;
 
 use super::TokenCounter;
@@ -159,20 +159,7 @@ fn file_tokens(raw: &str, has_time: impl Fn() -> bool) -> Option<Tokens> {
 
 /// A picture for each page, and a token for each byte of the strings that pages and forms draw.
 fn pdf_tokens(file: &[u8], has_time: impl Fn() -> bool) -> Option<Tokens> {
-    // Loading expands the streams that hold objects, which could be all.
-    let streams = memchr::memmem::find_iter(file, b"stream").count().div_ceil(2).max(1);
-    let max_decompressed_size = Some(MAX_STREAM_BYTES.min(4 * MAX_EXPANDED_BYTES / streams));
-    let document = Document::load_mem_with_options(
-        file,
-        LoadOptions { max_decompressed_size, ..LoadOptions::default() },
-    )
-    .ok()?;
-    let tree = document.catalog().ok()?.get_deref(b"Pages", &document).ok()?.as_dict().ok()?;
-    let stated = usize::try_from(tree.get_deref(b"Count", &document).ok()?.as_i64().ok()?).ok()?;
-    let pages: Vec<_> = document.page_iter().collect();
-    if pages.len() < stated.max(1) || document.is_encrypted() {
-        return None;
-    }
+    let (document, pages) = content::pdf::load(file).ok()?;
     let is_form = |stream: &&Stream| {
         stream.dict.get(b"Subtype").and_then(Object::as_name).is_ok_and(|name| name == b"Form")
     };

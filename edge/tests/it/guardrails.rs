@@ -2,12 +2,14 @@
 
 mod content_log;
 mod conversations;
+mod documents;
 mod entries;
 mod external;
 mod prompts;
 mod reuse;
 mod reversible;
 mod rules;
+mod tags;
 
 use std::collections::BTreeSet;
 

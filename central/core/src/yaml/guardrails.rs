@@ -52,7 +52,7 @@ pub(super) const FIELDS: &[Field] = fields! {
     "reversible": BOOLEAN;
     /// `replace` sends the model a notice in place of a blocked tool result or earlier message. Default: `refuse`.
     "blocked_history": OneOf(&["refuse", "replace"]);
-    /// The handling of content that the guardrail cannot read, such as a PDF. Default: `allow`.
+    /// The handling of pictures, recordings, and files that a request only refers to. Default: `allow`.
     "on_unread": OneOf(&["allow", "block"]);
     /// Sends an external guard the whole conversation with each turn, and reuses no verdict. Default: `false`.
     "recheck_history": BOOLEAN;

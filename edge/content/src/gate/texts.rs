@@ -10,6 +10,7 @@ use super::GateMode;
 use super::window::releasable;
 use crate::error::Result;
 use crate::listing::{Listing, Replacements, StreamedCalls};
+use crate::pdf::DocumentReader;
 use crate::text::{DeltaEditor, TextEditor, TextTraits, truncated};
 
 /// The texts that wait for a check.
@@ -51,6 +52,7 @@ pub(super) struct ApprovedTexts {
     opened: usize,
     /// The replacements of those of [`RecordedTexts::complete`] that changed.
     changed: BTreeMap<(String, bool), String>,
+    documents: DocumentReader,
     has_windows: bool,
 }
 
@@ -135,6 +137,10 @@ impl TextEditor for RecordedTexts {
         Ok(None)
     }
 
+    fn documents(&self) -> Option<&DocumentReader> {
+        self.media.documents()
+    }
+
     fn unread(&mut self, image_url: &dyn Fn() -> Option<String>) -> Result<()> {
         self.media.unread(image_url)
     }
@@ -190,6 +196,10 @@ impl ApprovedTexts {
 impl TextEditor for ApprovedTexts {
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>> {
         Ok(self.changed.get(&(text.to_owned(), traits.is_json)).cloned())
+    }
+
+    fn documents(&self) -> Option<&DocumentReader> {
+        (!self.changed.is_empty()).then_some(&self.documents)
     }
 
     fn drops_tokens(&self) -> bool {

@@ -16,6 +16,7 @@ use json::{Edits, IndexedJson};
 use super::splices::{Splices, escaped};
 use super::{RuleScanner, Tally};
 use crate::error::Result;
+use crate::pdf::DocumentReader;
 use crate::text::{BLOCKED_NOTICE, Place, TextEditor, TextTraits};
 use crate::walk::{BodyKind, edit_indexed};
 
@@ -222,6 +223,10 @@ impl TextEditor for ReusingScanner<'_> {
             splices.add_to(edits, value.span().start);
         }
         Ok(true)
+    }
+
+    fn documents(&self) -> Option<&DocumentReader> {
+        self.scanner.documents()
     }
 
     fn enter(&mut self, place: Place) {

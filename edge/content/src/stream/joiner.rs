@@ -11,6 +11,7 @@ use json::Edits;
 use json::index::{Value, field_of, items_of, number_of, text_of};
 
 use crate::error::Result;
+use crate::pdf::DocumentReader;
 use crate::text::{DeltaEditor, TextEditor, TextKind, TextTraits, truncated};
 
 /// At least this much of the answer before an interruption is searched for the start of a value.
@@ -211,6 +212,10 @@ impl<E: TextEditor> TextEditor for JoinedRepeats<'_, E> {
 
     fn edit_in_place(&mut self, value: Value<'_>, traits: TextTraits, edits: &mut Edits) -> Result<bool> {
         self.editor.edit_in_place(value, traits, edits)
+    }
+
+    fn documents(&self) -> Option<&DocumentReader> {
+        self.editor.documents()
     }
 
     fn unread(&mut self, image_url: &dyn Fn() -> Option<String>) -> Result<()> {

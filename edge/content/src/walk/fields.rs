@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 
 use json::index::{JsonKind, Value, items_of, text_of};
 
-use super::document::{FileEncoding, is_text_type};
+use super::document::FileEncoding;
 use crate::error::{ContentError, Result};
 use crate::text::{TextKind, voided_signature};
 
@@ -51,6 +51,8 @@ pub(super) enum Handling {
     Json(TextKind),
     /// Texts, parts that have a `type`, or JSON of any shape.
     PartsOrJson,
+    /// The variables of a prompt template, of which some are parts.
+    Variables,
     /// Names and keywords, among which only descriptions and other prose are texts.
     Setting,
     /// Values among settings, such as those of an `enum`. Every string and number is a text.
@@ -249,6 +251,9 @@ impl<'a> Part<'a> {
             "output" if self.kind == TextKind::ToolArguments => Handling::ContentOf(TextKind::ToolResult),
             "data" if is_string => (*self.data_handling.get_or_init(|| self.of_data()))?,
             _other if is_string => self.of_string(key, value),
+            "variables" if value.children().any(|one| one.field("type").is_ok_and(|name| name.is_some())) => {
+                Handling::Variables
+            }
             _other => self.of_container(key),
         })
     }
@@ -267,9 +272,8 @@ impl<'a> Part<'a> {
                 Handling::Values
             }
             "file_data" => Handling::File(FileEncoding::UnknownBase64),
-            "image_url" | "file_url" | "audio_url" | "video_url" | "fileUri" | "file_uri" => {
-                Handling::File(FileEncoding::Url)
-            }
+            "image_url" | "file_url" | "document_url" | "audio_url" | "video_url" | "fileUri"
+            | "file_uri" => Handling::File(FileEncoding::Url),
             "url" if self.is_media => Handling::File(FileEncoding::Url),
             "type"
             | "role"
@@ -335,19 +339,17 @@ impl<'a> Part<'a> {
 
     fn of_data(&self) -> Result<Handling> {
         let media_types = self.object.fields(["media_type", "mimeType", "mime_type"])?;
-        let mut media_types = media_types.into_iter().flatten().peekable();
-        let is_file = self.is_media || media_types.peek().is_some();
-        Ok(match &*self.type_name {
-            "redacted_thinking" | "reasoning.encrypted" => Handling::Skip,
-            "" | "base64" | "image" | "audio" if is_file => {
-                let is_text = media_types.any(|name| is_text_type(&name.text()));
-                if is_text { Handling::File(FileEncoding::TextBase64) } else { Handling::Unread }
+        let is_file = self.is_media || media_types.iter().any(Option::is_some);
+        let stated =
+            media_types.into_iter().flatten().filter_map(|name| FileEncoding::of_type(&name.text())).min();
+        Ok(match (&*self.type_name, stated) {
+            ("redacted_thinking" | "reasoning.encrypted", _) => Handling::Skip,
+            ("" | "base64" | "image" | "audio", _) if is_file => {
+                Handling::File(stated.unwrap_or(FileEncoding::MediaBase64))
             }
             // A part of an unknown type that states a binary format.
-            name if name != "text"
-                && media_types.peek().is_some_and(|format| !is_text_type(&format.text())) =>
-            {
-                Handling::Unread
+            (name, Some(binary)) if name != "text" && binary != FileEncoding::TextBase64 => {
+                Handling::File(binary)
             }
             _other => Handling::Content,
         })

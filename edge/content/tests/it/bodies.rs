@@ -172,7 +172,7 @@ fn text_files_in_base64_are_masked_and_other_files_are_not() {
         (r#"{"source":{"type":"base64","media_type":"text/plain","data":"$"}}"#, true),
         (r#"{"file":{"file_data":"data:text/plain;charset=utf-8;base64,$"}}"#, true),
         (r#"{"type":"input_file","file_data":"$"}"#, true),
-        (r#"{"type":"input_file","file_data":"JVBERi0g$"}"#, false),
+        (r#"{"inlineData":{"mimeType":"application/octet-stream","data":"$"}}"#, true),
         (r#"{"inlineData":{"mimeType":"image/png","data":"$"}}"#, false),
     ];
     for (part, is_text) in parts {

@@ -108,7 +108,7 @@ fn media_are_reported_as_unread_and_images_are_listed() {
         (r#"{"type":"input_image","image_url":"data:image/png;base64,AAAA"}"#, png),
         (r#"{"type":"image","source":{"type":"base64","media_type":"image/png","data":"AAAA"}}"#, png),
         (r#"{"inlineData":{"mimeType":"image/png","data":"AAAA"}}"#, png),
-        (r#"{"type":"file","file":{"file_data":"data:application/pdf;base64,JVBERi0g"}}"#, None),
+        (r#"{"type":"file","file":{"file_data":"T2dnUwAC"}}"#, None),
         (r#"{"type":"document","source":{"type":"url","url":"https://h/a.pdf"}}"#, None),
         (r#"{"type":"input_file","file_id":"file-1"}"#, None),
         (r#"{"type":"input_audio","input_audio":{"data":"AAAA","format":"wav"}}"#, None),

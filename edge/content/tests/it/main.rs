@@ -9,6 +9,7 @@ mod escapes;
 mod external;
 mod frozen;
 mod fuzz;
+mod pdfs;
 mod prompts;
 mod properties;
 mod reuse;

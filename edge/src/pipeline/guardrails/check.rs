@@ -6,8 +6,10 @@ use bytes::Bytes;
 use content::{BodyKind, Listing, RuleScanner, ScanCache, ScanOptions};
 use guardrails::RuleSet;
 use json::{Edits, IndexedJson};
+use runtime::Lock;
 use telemetry::record::GuardrailStage;
 
+use super::documents::{BodyDocuments, NEEDS_PARSER};
 use super::reversible::Masking;
 use super::scans::KnownScans;
 use super::{CallPolicy, results};
@@ -42,12 +44,13 @@ impl CallPolicy {
     ) -> Result<Option<IndexedJson>, Rejection> {
         self.require_compiled()?;
         let masking = self.begin_masking(kind).await?;
-        let scanned = self.scan_body(kind, json, fingerprints, masking.as_ref()).await?;
+        let documents = BodyDocuments::new(&self.services, fingerprints);
+        let scanned = self.scan_body(kind, json, &documents, masking.as_ref()).await?;
         let mut masked = self.mask_known(masking.as_ref(), kind, scanned).await?;
         let guards = self.external(stage_of(kind));
         if !guards.is_empty() {
-            let submitting =
-                self.submit_body(&guards, kind, masked.as_ref().unwrap_or(json).body(), masking.as_ref());
+            let body = masked.as_ref().unwrap_or(json).body();
+            let submitting = self.submit_body(&guards, kind, body, &documents, masking.as_ref());
             let rewritten = Box::pin(submitting).await?;
             masked = self.mask_known(masking.as_ref(), kind, rewritten).await?.or(masked);
         }
@@ -76,7 +79,7 @@ impl CallPolicy {
     pub(super) fn holder(
         &self,
         kind: BodyKind,
-    ) -> impl FnOnce(Bytes) -> Result<IndexedJson, Rejection> + Send + use<> {
+    ) -> impl Fn(Bytes) -> Result<IndexedJson, Rejection> + Send + Sync + use<> {
         let node = Arc::clone(&self.services.node);
         let caller = self.caller.clone();
         move |copy| {
@@ -93,7 +96,7 @@ impl CallPolicy {
         &self,
         kind: BodyKind,
         json: &IndexedJson,
-    ) -> impl FnOnce(Edits) -> Result<Option<IndexedJson>, Rejection> + Send + use<> {
+    ) -> impl Fn(Edits) -> Result<Option<IndexedJson>, Rejection> + Send + Sync + use<> {
         let node = Arc::clone(&self.services.node);
         let caller = self.caller.clone();
         let json = json.clone();
@@ -126,28 +129,41 @@ impl CallPolicy {
         &self,
         kind: BodyKind,
         json: &IndexedJson,
-        fingerprints: Option<Arc<Fingerprints>>,
+        documents: &Arc<BodyDocuments>,
         masking: Option<&Masking>,
     ) -> Result<Option<IndexedJson>, Rejection> {
         let guardrails = self.built_in(stage_of(kind));
         if guardrails.is_empty() {
             return Ok(None);
         }
+        let sets = rule_sets(&guardrails, masking);
+        let options = scan_options(&guardrails);
         let new_scanner =
-            || RuleScanner::new(rule_sets(&guardrails, masking)).with_options(scan_options(&guardrails));
-        let mut known = fingerprints.map(|request| KnownScans::new(&self.services, request, &guardrails));
+            move |reader| RuleScanner::new(sets.clone()).with_options(options.clone()).reading(reader);
+        let mut known = documents
+            .fingerprints
+            .clone()
+            .map(|request| KnownScans::new(&self.services, request, &guardrails));
         let apply = self.editor(kind, json);
-        let inline = known.as_mut().and_then(|known| known.scan_inline(new_scanner(), kind, json));
-        let (scanned, scanner) = if let Some((scanned, scanner)) = inline {
-            (scanned.map(apply), scanner)
-        } else {
-            let json = json.clone();
-            let mut scanner = new_scanner();
-            let scanning = self.compute(json.body().len(), move || {
-                let cache = known.as_mut().map(|known| known as &mut dyn ScanCache);
-                (scanner.scan_indexed(kind, &json, cache).map(apply), scanner)
-            });
-            scanning.await?
+        let inline = known
+            .as_mut()
+            .and_then(|known| known.scan_inline(new_scanner(documents.reader(None)), kind, json));
+        let (scanned, scanner) = match inline {
+            Some((scanned, scanner)) if scanned.as_ref().err() != Some(&NEEDS_PARSER) => {
+                (scanned.map(apply), scanner)
+            }
+            _more_work => {
+                let size = json.body().len();
+                let json = json.clone();
+                let known = Lock::new(known);
+                let scan = move |reader| {
+                    let mut scanner = new_scanner(reader);
+                    let mut known = known.lock();
+                    let cache = known.as_mut().map(|known| known as &mut dyn ScanCache);
+                    (scanner.scan_indexed(kind, &json, cache).map(&apply), scanner)
+                };
+                Box::pin(self.compute_with_documents((documents, size), scan)).await?
+            }
         };
         self.record_scan((&guardrails, stage_of(kind)), &scanner, scanned.as_ref().err().copied())?;
         scanned.unwrap_or(Ok(None))
@@ -158,21 +174,31 @@ impl CallPolicy {
         guards: &[Arc<CompiledGuardrail>],
         kind: BodyKind,
         body: &Bytes,
+        documents: &Arc<BodyDocuments>,
         masking: Option<&Masking>,
     ) -> Result<Option<IndexedJson>, Rejection> {
         let checks = (guards, stage_of(kind));
         let size = body.len();
-        let body = body.clone();
-        let (listing, body) = match self.compute(size, move || (Listing::of(kind, &body), body)).await? {
-            (Ok(listing), body) => (listing, body),
-            (Err(error), _body) => return self.record_content_error(checks, error).map(|()| None),
+        let listed = body.clone();
+        let list = move |reader| (Listing::reading(kind, &listed, reader), ());
+        let listing = match self.compute_with_documents((documents, size), list).await?.0 {
+            Ok(listing) => listing,
+            Err(error) => return self.record_content_error(checks, error).map(|()| None),
         };
+        let size = size.max(listing.texts.iter().map(|one| one.text.len()).sum());
         let Some((texts, changed)) = self.ask_guards(checks, listing, size, masking).await?.changed else {
             return Ok(None);
         };
         let hold = self.holder(kind);
-        let replace = move || content::replace_texts(kind, &body, &texts, &changed).map(|new| new.map(hold));
-        match self.compute(size, replace).await? {
+        let body = body.clone();
+        let replace = move |reader| {
+            (
+                content::replace_texts_reading(kind, &body, &texts, &changed, reader)
+                    .map(|new| new.map(&hold)),
+                (),
+            )
+        };
+        match self.compute_with_documents((documents, size), replace).await?.0 {
             Ok(rewritten) => rewritten.transpose(),
             Err(error) => self.record_content_error(checks, error).map(|()| None),
         }

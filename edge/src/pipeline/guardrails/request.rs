@@ -12,7 +12,7 @@ use json::index::Value;
 use telemetry::record::GuardrailStage;
 use wire::catalog::Operation;
 
-use super::{CallPolicy, CallRunner, Guardrails};
+use super::{CallPolicy, CallRunner, Guardrails, tags};
 use crate::ingress::{CallKind, CallTarget};
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::destination;
@@ -57,6 +57,9 @@ impl Guardrails {
                 policy.moderation.get_or_init(|| found);
             }
             Box::pin(apply(policy, request, call, references)).await?;
+            if policy.guardrails.iter().any(|one| tags::is_masking_guard(one)) {
+                tags::add_checked(request, call);
+            }
         }
         Ok(policy)
     }
@@ -129,8 +132,8 @@ impl CallPolicy {
             Operation::Realtime => ContentError::Uninspectable("it is a realtime session"),
             Operation::Infer => ContentError::Uninspectable("it consists of tensors"),
             _with_text => {
-                let has_rules = self.at(GuardrailStage::Request).any(|guardrail| guardrail.rules.is_some());
-                let fingerprints = (has_rules && !self.origin.no_store)
+                let is_checked = self.at(GuardrailStage::Request).next().is_some();
+                let fingerprints = (is_checked && !self.origin.no_store)
                     .then(|| call.fingerprints(&self.services.node, &self.caller))
                     .flatten();
                 return self

@@ -87,6 +87,17 @@ impl CallPolicy {
             Some((guardrail, rule)) if matches!(error, ContentError::Blocked) => {
                 Err(self.blocked((guardrail, stage), Some(rule), scanner.place()))
             }
+            _no_block if matches!(error, ContentError::Document(_) | ContentError::Unmaskable) => {
+                let mut all =
+                    guardrails.iter().zip(scanner.findings()).filter(|(one, _found)| one.is_enforced());
+                let is_cause =
+                    |found: &guardrails::Findings| error != ContentError::Unmaskable || found.has_masked();
+                let Some((guardrail, _found)) = all.find(|(_one, found)| is_cause(found)) else {
+                    return self.record_content_error((guardrails, stage), error);
+                };
+                self.record((guardrail, stage), GuardrailResult::Blocked, []);
+                Err(self.blocked((guardrail, stage), Some(&error.to_string()), scanner.place()))
+            }
             _no_block => self.record_content_error((guardrails, stage), error),
         }
     }
@@ -102,7 +113,7 @@ impl CallPolicy {
     ) -> Result<(), Rejection> {
         let reason = match error {
             ContentError::TooLarge { .. } => "too_large",
-            ContentError::Blocked | ContentError::Unread | ContentError::Uninspectable(_) => "uninspectable",
+            _other => "uninspectable",
         };
         guardrails.iter().for_each(|guardrail| self.record_error((guardrail, stage), reason));
         let Some(enforced) = guardrails.iter().find(|guardrail| guardrail.is_enforced()) else {

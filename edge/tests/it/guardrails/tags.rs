@@ -1,0 +1,39 @@
+//! The tags and the scenario in the records of guarded requests.
+
+use serde_json::json;
+
+use super::{CHAT, GuardedEdge, MAIL, RULES, chat, reply};
+use crate::caller::Transport;
+use crate::stage::with;
+
+#[tokio::test]
+async fn rules_mask_the_tags_of_bodies_and_headers_also_in_a_refused_request() {
+    let setup = GuardedEdge::guarding(RULES).await;
+    let caller = setup.world.caller();
+    for (model, text, status) in [("m", "hello", 200), ("m", "zebra", 400), ("none", "hello", 404)] {
+        let mut body = chat(model, text, false);
+        body["metadata"] = json!({"tags": [format!("of:{MAIL}"), "team:ads"]});
+        let request =
+            with(caller.post(CHAT, body.to_string()), "x-portolan-tags", "to:bob@example.com, a zebra");
+        let response = caller.over(Transport::Plain1, with(request, "x-portolan-scenario", "zebra")).await;
+        let record = setup.record(&response).await;
+        assert_eq!(response.status, status);
+        assert_eq!(record["tags"], json!(["[REDACTED]", "of:[EMAIL]", "team:ads", "to:[EMAIL]"]));
+        assert!(!record.to_string().contains("zebra"), "{record}");
+    }
+}
+
+#[tokio::test]
+async fn the_tags_of_a_body_are_recorded_as_an_external_guard_leaves_them() {
+    let setup =
+        GuardedEdge::guarding("stages: [request], external: {api: litellm, url: 'GUARD', timeout_ms: 30000}")
+            .await;
+    let mut body = chat("m", "hello", false);
+    body["metadata"] = json!({"tags": ["for Ann Smith", "team:ads"]});
+    setup.guard.does(reply(&json!({"action": "BLOCKED"})));
+    let refused = setup.record(&setup.post(CHAT, &body).await).await;
+    assert!(!refused.to_string().contains("Ann"), "{refused}");
+    body["messages"][0]["content"] = json!("hi");
+    setup.guard.does(reply(&json!({"action": "GUARDRAIL_INTERVENED", "texts": ["hi", "for X"]})));
+    assert_eq!(setup.record(&setup.post(CHAT, &body).await).await["tags"], json!(["for X", "team:ads"]));
+}
