@@ -106,12 +106,21 @@ pub struct IngressConfig {
     pub http3: bool,
     /// The port advertised in `Alt-Svc`; defaults to the bound port.
     pub public_port: Option<u16>,
-    /// Whether `/metrics` is served here, without authentication. By default only on a loopback address.
-    pub metrics: bool,
+    /// Who gets `/metrics` here, without authentication.
+    pub metrics: MetricsAccess,
     /// Whether the listener answers ACME HTTP-01 challenges instead of the API.
     pub challenges_only: bool,
     /// Client certificates and trusted proxies.
     pub clients: ClientSettings,
+}
+
+/// The requests to which a listener shows its metrics, which name tenants and their spending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MetricsAccess {
+    Off,
+    /// Those that show no sign of a proxy or tunnel. The default on a loopback address, except under `serve`.
+    Direct,
+    On,
 }
 
 /// The source of a listener's certificate.

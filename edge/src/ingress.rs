@@ -47,8 +47,8 @@ pub use listener::BindError;
 pub(crate) use listener::{ListenerOpener, Listeners};
 pub use paths::{CallKind, Endpoint};
 pub(crate) use paths::{
-    CallTarget, MCP_METADATA, PathError, PathMatch, check_header_size, form, match_endpoint, match_path,
-    parameter, query,
+    CallTarget, MCP_METADATA, PathError, PathMatch, check_header_size, form, is_forwarded, match_endpoint,
+    match_path, parameter, query,
 };
 pub(crate) use response::{BodyAbortedError, BodyEnd, BodySender, ResponseBody};
 pub(crate) use stalls::StallMonitor;
@@ -69,8 +69,7 @@ pub(crate) struct ConnectionInfo {
     pub(crate) is_tls: bool,
     /// Advertises HTTP/3 to clients of other versions.
     pub(crate) alt_svc: Option<HeaderValue>,
-    /// Whether metrics are served here.
-    pub(crate) metrics: bool,
+    pub(crate) metrics: crate::config::MetricsAccess,
     /// Gauge of open connections of this HTTP version.
     pub(crate) connections: Gauge,
     pub(crate) location: ClientLocation,

@@ -75,7 +75,7 @@ def measure(node: Node, second: int) -> Sample:
     """Reads /proc and an edge's metrics."""
     process = Path(f"/proc/{node.pid}")
     status = dict(re.findall(r"(\w+):\s+(\d+)", (process / "status").read_text()))
-    metrics = fetch(f"{node.url}/metrics").text if node.url else ""
+    metrics = node.metrics() if node.url else ""
     return Sample(
         second,
         node.name,
@@ -288,7 +288,7 @@ def is_served(edge: Node, model: str) -> bool:
 
 def holds_nothing(mesh: Mesh) -> bool:
     """Whether every hold was settled."""
-    metrics = "".join(fetch(f"{url}/metrics").text for url in mesh.edge_urls())
+    metrics = "".join(edge.metrics() for edge in mesh.edges())
     return set(map(float, re.findall(r"\nportolan_lease_held\S* (\S+)", metrics))) == {0}
 
 

@@ -52,6 +52,7 @@ class Page:
         text = re.sub(r"\b808[012]\b", lambda found: ports[found[0]], text)
         replicas, configuration, self.serve, self.client = re.findall(r"```\w+\n(.*?)```", text, re.DOTALL)
         self.directory = directory
+        self.metrics_address = f"127.0.0.1:{free_port()}"
         self.gateway, *urls = (f"http://127.0.0.1:{port}" for port in ports.values())
         self.commands = dict(zip(urls, replicas.splitlines(), strict=True))
         self.key = re.findall(r"secret: ([\w-]+)", configuration)[0]
@@ -72,12 +73,12 @@ class Page:
         for url in self.commands:
             self.processes[url].wait_until("a replica", partial(is_ok, f"{url}/health"))
         if self.gateway not in self.processes:
-            self.run(self.gateway, self.serve)
+            self.run(self.gateway, f"{self.serve} --metrics-listen {self.metrics_address}")
         self.processes[self.gateway].wait_until("the gateway", lambda: is_ok(f"{self.gateway}/readyz"))
         wait_for("both replicas in service", lambda: "portolan_upstreams_out 0" in self.metrics(), 120)
 
     def metrics(self) -> str:
-        return fetch(f"{self.gateway}/metrics").text
+        return fetch(f"http://{self.metrics_address}/metrics").text
 
     def kill_busy_replica(self) -> None:
         busy = [url for url in self.commands if any(slot["is_processing"] for slot in fetch(f"{url}/slots").json())]

@@ -36,7 +36,7 @@ data = "data/$1"
 central = ["c1.test:7400", "c2.test:7400"]
 deregister = true
 mesh = { listen = "$(address "$1"):7400", advertise = "$1.test:7400", credentials = "$1" }
-ingress = [{ listen = "$(address "$1"):8080" }]
+ingress = [{ listen = "$(address "$1"):8080", metrics = true }]
 TOML
     spawn "$1" portolan edge --config "$1.toml"
 }

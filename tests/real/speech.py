@@ -58,7 +58,7 @@ class Page:
     """The page's blocks and processes. It works in the current directory."""
 
     def __init__(self, text: str) -> None:
-        self.ports = {port: str(free_port()) for port in ("8000", "8001", "8080", "8081")}
+        self.ports = {port: str(free_port()) for port in ("8000", "8001", "8080", "8081", "9090")}
         text = re.sub(r":(80[08][01])\b", self.moved, text.replace("\nmodels:\n", f"\n{MORE_MODELS}", 1))
         configuration, self.serve, self.program, self.commands = re.findall(r"```\w+\n(.*?)```", text, re.DOTALL)
         Path("portolan.yaml").write_text(configuration)
@@ -92,14 +92,16 @@ class Page:
             " --model $EMBEDDINGS --embeddings --ctx-size 2048 --batch-size 512 --ubatch-size 512",
             self.url("8081") + "/health",
         )
-        self.start(self.serve.replace("portolan ", "$PORTOLAN ", 1), self.url("8080") + "/readyz")
+        serve = self.serve.replace("portolan ", "$PORTOLAN ", 1)
+        self.start(f"{serve} --metrics-listen 127.0.0.1:{self.ports['9090']}", self.url("8080") + "/readyz")
 
     def stop(self) -> None:
         for process in self.processes:
             process.stop()
 
     def batches(self) -> int:
-        return int(re.findall(r"portolan_micro_batch_calls_count (\d+)", self.http.get("/metrics").text)[0])
+        page = self.http.get(self.url("9090") + "/metrics").text
+        return int(re.findall(r"portolan_micro_batch_calls_count (\d+)", page)[0])
 
     def peak_memory(self) -> int:
         status = Path(f"/proc/{self.processes[-1].pid}/status").read_text()

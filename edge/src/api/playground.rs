@@ -82,7 +82,7 @@ async fn respond(edge: &Arc<Edge>, request: RelayedRequest) -> Response<Response
         http: "playground",
         is_tls: false,
         alt_svc: None,
-        metrics: false,
+        metrics: crate::config::MetricsAccess::Off,
         connections: Gauge::default(),
         // Central does not know the browser's country, so the strictest residency applies.
         location: ClientLocation::Stored,

@@ -138,6 +138,12 @@ impl Exchange {
             Ok(PathMatch::Models) => {
                 return self.defer(move |edge| info::models(edge, key, &connection, api, &head.uri));
             }
+            Ok(PathMatch::Metrics)
+                if connection.metrics == crate::config::MetricsAccess::Direct
+                    && ingress::is_forwarded(&head) =>
+            {
+                Err(PathError::NotFound.into())
+            }
             Ok(PathMatch::Metrics) => return self.defer(move |edge| info::metrics(edge, &head.headers)),
             Ok(PathMatch::Model(name)) => info::model(edge, key, &connection, api, &name),
             Ok(PathMatch::Health) => Ok(info::health()),

@@ -10,8 +10,8 @@ use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::Limits;
 
 use super::{
-    Config, DEFAULT_CALLS, FilesConfig, IngressConfig, MeshConfig, NodeLimits, RecordConfig, ResponsesConfig,
-    TlsFiles, TlsSource, TracesConfig,
+    Config, DEFAULT_CALLS, FilesConfig, IngressConfig, MeshConfig, MetricsAccess, NodeLimits, RecordConfig,
+    ResponsesConfig, TlsFiles, TlsSource, TracesConfig,
 };
 
 /// Long enough for most streams. The chart and the systemd units wait longer than this.
@@ -197,8 +197,8 @@ table! {
     /// The port that clients see, for `Alt-Svc`. Default: the port of `listen`.
     public_port: optional(INTEGER.parsed_by(whole::<u16>));
     clients: flatten(super::clients::CLIENTS, super::clients::read(fields, tls != Some(None)));
-    /// Serves `/metrics` here, without authentication. Metrics include tenant names and spending. Default: `true` on
-    /// loopback without `trusted_proxies`.
+    /// Serves `/metrics` here, without authentication. Metrics include tenant names and spending. Default: `false`
+    /// under `serve`; a separate edge answers direct requests on loopback.
     metrics: optional(FLAG);
     /// Answers HTTP-01 challenges, and everything else with 404. Excludes `tls`.
     challenges_only: or(FLAG, false);
@@ -212,7 +212,11 @@ table! {
         // Metrics name tenants, private models and spend, so they are off by default on public addresses and behind proxies.
         let is_proxied = clients.as_ref().is_some_and(|clients| !clients.trusted_proxies.is_empty());
         let private = listen.is_some_and(|at| at.ip().is_loopback()) && !is_proxied;
-        let metrics = metrics?.or(Some(private));
+        let metrics = Some(match metrics? {
+            Some(true) => MetricsAccess::On,
+            None if private => MetricsAccess::Direct,
+            Some(false) | None => MetricsAccess::Off,
+        });
         let http3 = http3?.or_else(|| Some(tls != Some(None)));
     }
 }

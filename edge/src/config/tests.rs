@@ -85,13 +85,11 @@ fn metrics_are_served_by_default_only_where_the_address_is_loopback() {
         );
         Config::parse("edge.toml", &text).unwrap().ingress[0].metrics
     };
-    assert!(
-        served("127.0.0.1:8080", "") && served("[::1]:8080", "") && served("10.0.0.9:9100", "metrics = true")
-    );
-    assert!(
-        !served("0.0.0.0:8443", "")
-            && !served("10.0.0.9:8443", "")
-            && !served("127.0.0.1:1", "metrics = false")
+    assert_eq!([served("127.0.0.1:8080", ""), served("[::1]:8080", "")], [MetricsAccess::Direct; 2]);
+    assert_eq!(served("10.0.0.9:9100", "metrics = true"), MetricsAccess::On);
+    assert_eq!(
+        [served("0.0.0.0:8443", ""), served("10.0.0.9:8443", ""), served("127.0.0.1:1", "metrics = false")],
+        [MetricsAccess::Off; 3]
     );
 }
 

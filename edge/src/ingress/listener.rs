@@ -185,7 +185,7 @@ struct BoundListener {
     reloader: Option<CertificateReloader>,
     tls: Option<Arc<ServerConfig>>,
     public_port: u16,
-    metrics: bool,
+    metrics: crate::config::MetricsAccess,
     challenges_only: bool,
     clients: Arc<ClientSettings>,
 }

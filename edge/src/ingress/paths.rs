@@ -9,6 +9,7 @@ use wire::catalog::Operation;
 use wire::catalog::engine::ExtensionPath;
 
 use super::ConnectionInfo;
+use crate::config::MetricsAccess;
 
 /// The reason why a request's path, method or headers are not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -187,6 +188,19 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> ClientFormat {
     ClientFormat { api, framing, include_usage: false }
 }
 
+/// Whether a request may have passed a proxy or tunnel, which makes any client appear to be on loopback.
+pub(crate) fn is_forwarded(head: &Parts) -> bool {
+    let is_of_proxy = |name: &str| name == "via" || name.contains("forwarded") || name.ends_with("-ip");
+    let host = head.headers.get(http::header::HOST).map(|host| host.to_str().unwrap_or_default());
+    let is_loopback = |authority: &str| {
+        let authority = authority.parse::<http::uri::Authority>().ok();
+        let host = authority.as_ref().map_or("", |authority| authority.host().trim_matches(['[', ']']));
+        host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
+    };
+    head.headers.keys().any(|name| is_of_proxy(name.as_str()))
+        || !host.into_iter().chain(head.uri.authority().map(http::uri::Authority::as_str)).all(is_loopback)
+}
+
 /// Matches a request's method and path.
 ///
 /// # Errors
@@ -207,7 +221,7 @@ pub(crate) fn match_path(
         "/v1/models" | "/v1beta/models" => PathMatch::Models,
         "/healthz" => PathMatch::Health,
         "/readyz" => PathMatch::Ready,
-        "/metrics" if connection.metrics => PathMatch::Metrics,
+        "/metrics" if connection.metrics != MetricsAccess::Off => PathMatch::Metrics,
         other if call_kind(other).is_some() => call(call_kind(other).unwrap_or_default()),
         other => {
             let name = model_in_path(other).ok_or(PathError::NotFound)?;
@@ -337,7 +351,7 @@ mod tests {
             http: "1.1",
             is_tls: false,
             alt_svc: None,
-            metrics: false,
+            metrics: MetricsAccess::Off,
             connections: Gauge::default(),
             location: crate::ingress::ClientLocation::Unknown,
             share: None,

@@ -276,7 +276,7 @@ mod tests {
             tls: Some(TlsSource::Acme("api".parse().unwrap())),
             http3: true,
             public_port: None,
-            metrics: false,
+            metrics: crate::config::MetricsAccess::Off,
             challenges_only: false,
             clients: crate::config::ClientSettings::default(),
         };

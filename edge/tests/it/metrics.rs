@@ -96,6 +96,23 @@ async fn a_deleted_budget_leaves_no_series() {
     assert!(!page.contains(r#"budget="trial""#), "{page}");
 }
 
+#[tokio::test]
+async fn a_loopback_listener_hides_its_metrics_from_a_request_that_was_forwarded() {
+    let (world, _server) = start().await;
+    let caller = world.caller();
+    for (name, value, status) in [
+        ("accept", "*/*", 200),
+        ("x-forwarded-for", "203.0.113.9", 404),
+        ("forwarded", "for=203.0.113.9", 404),
+        ("x-real-ip", "203.0.113.9", 404),
+        ("via", "1.1 proxy", 404),
+        ("host", "llm.example.com", 404),
+    ] {
+        let request = stage::with(caller.get("/metrics"), name, value);
+        assert_eq!(caller.over(Transport::Plain2, request).await.status, status, "{name}");
+    }
+}
+
 /// An edge whose model `m` has two replicas, both at the returned server.
 async fn start() -> (TestEdge, MockServer) {
     let server = MockServer::start(&Host::real(), Behaviour::Complete).await;

@@ -283,7 +283,7 @@ fn config(dir: &Path) -> Config {
         tls: None,
         http3: false,
         public_port: None,
-        metrics: true,
+        metrics: edge::config::MetricsAccess::Direct,
         challenges_only: false,
         clients: edge::config::ClientSettings::default(),
     };
@@ -293,7 +293,10 @@ fn config(dir: &Path) -> Config {
         data: dir.join("data"),
         central: vec![SocketAddr::from(([127, 0, 0, 1], 1)).into()],
         mesh: MeshConfig { listen, advertise: None, credentials: dir.join("credentials") },
-        ingress: vec![plain.clone(), IngressConfig { tls: Some(tls), http3: true, metrics: false, ..plain }],
+        ingress: vec![
+            plain.clone(),
+            IngressConfig { tls: Some(tls), http3: true, metrics: edge::config::MetricsAccess::Off, ..plain },
+        ],
         node_limits: NodeLimits { body_bytes: 64 * 1024, ..NodeLimits::default() },
         record: RecordConfig {
             sink: RecordSink::Directory { path: dir.join("calls"), keep: 1 },

@@ -31,6 +31,7 @@ class Gateway(Mesh):
         super().__init__(binary)
         self.provider = provider or ModelServer(slots=10_000, context=1_000_000, key=PROVIDER_KEY)
         self.url = f"http://127.0.0.1:{free_port()}"
+        self.metrics_url = f"http://127.0.0.1:{free_port()}"
         self.options: list[str] = []
         """Further options of `serve`, from its next start."""
         if joinable:
@@ -43,12 +44,13 @@ class Gateway(Mesh):
             ANTHROPIC_BASE_URL=self.provider.url,
             PORTOLAN_DATA=str(self.data),
             PORTOLAN_LISTEN=self.url.removeprefix("http://"),
+            PORTOLAN_METRICS_LISTEN=self.metrics_url.removeprefix("http://"),
             PORTOLAN_CONSOLE_LISTEN="127.0.0.1:0",
         )
         self._environment.update(variables or {})
 
     def _start(self) -> None:
-        node = Node("serve", "edge", 0, "", str(self.home / "serve.log"), self.url, REGION)
+        node = Node("serve", "edge", 0, "", str(self.home / "serve.log"), self.url, REGION, metrics_url=self.metrics_url)
         self.start(node)
         self.nodes[node.name] = node
         self.key = re.findall(r"Key: (\S+) \(shown", self.logs())[0]

@@ -33,6 +33,12 @@ class Node:
     region: str = ""
     stopped: bool = False
     """Whether the script ended it on purpose."""
+    metrics_url: str | None = None
+    """The address of its metrics, if that is not `url`."""
+
+    def metrics(self) -> str:
+        """An edge's metrics."""
+        return fetch(f"{self.metrics_url or self.url}/metrics").text
 
     def is_running(self) -> bool:
         """Whether any thread of the process is alive, and so may still hold its ports and locks."""

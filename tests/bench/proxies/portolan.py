@@ -153,9 +153,7 @@ class Portolan(Gateway):
         return {}
 
     def _metric(self, name: str, *labels: str) -> int:
-        lines = re.findall(
-            rf"^{name}(?:_total)?(\{{.*\}})? (\S+)$", fetch(self.port, "/metrics").body.decode(), re.MULTILINE
-        )
+        lines = re.findall(rf"^{name}(?:_total)?(\{{.*\}})? (\S+)$", self.edge.metrics(), re.MULTILINE)
         return sum(int(float(value)) for found, value in lines if all(label in found for label in labels))
 
     def _complete_calls(self) -> int:

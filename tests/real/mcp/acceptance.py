@@ -21,7 +21,7 @@ from suite_server import handle_suite
 from harness.checks import wait_for
 from harness.cluster import Cluster
 from harness.processes import is_listening
-from harness.web import ANY_METHOD, Server, fetch, round_robin
+from harness.web import ANY_METHOD, Server, round_robin
 
 PORTOLAN, PACKAGES = sys.argv[1], Path(sys.argv[2]).resolve() / "@modelcontextprotocol"
 KEY, PAYER_KEY, CREDENTIAL = "sk-" + "a" * 45, "sk-" + "b" * 45, "the-servers-credential"
@@ -73,7 +73,7 @@ def edge(mesh: Cluster, region: str) -> str:
 def wait_for_gauge(mesh: Cluster, gauge: str, server: str, value: int) -> None:
     def is_everywhere() -> bool:
         line = f'portolan_mcp_{gauge}{{server="{server}"}} {value}\n'
-        return all(line in fetch(f"{url}/metrics").text for url in mesh.edge_urls())
+        return all(line in edge.metrics() for edge in mesh.edges())
 
     wait_for(f"{gauge} of {server} is {value}", is_everywhere, 90, ignoring=OSError)
 

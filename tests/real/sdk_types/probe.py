@@ -136,7 +136,7 @@ class Probe:
         return "dropped" if got.sent == plain.sent else "converted"
 
     def unknown_counters(self) -> set[str]:
-        metrics = fetch(f"{self.gateway.url}/metrics").text
+        metrics = fetch(f"{self.gateway.metrics_url}/metrics").text
         return set(re.findall(r'^portolan_usage_unknown_counters_total.*counter="(.*?)"', metrics, re.MULTILINE))
 
 

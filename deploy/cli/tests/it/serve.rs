@@ -54,6 +54,7 @@ fn a_gateway_follows_its_file_explains_requests_and_survives_signals() {
     {
         assert_eq!(http(&metrics, &format!("GET {path}"), KEY, "").0, status, "{path}");
     }
+    assert_eq!(http(&gateway.url, "GET /metrics", KEY, "").0, 404);
     let [served, failed, rejected] =
         [(KEY, "hi", 200), (KEY, "fail, and quote this prompt", 502), ("sk-no", "hi", 401)].map(
             |(key, prompt, expected)| {

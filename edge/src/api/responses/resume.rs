@@ -161,7 +161,7 @@ impl Candidate {
             connection: Arc::new(ConnectionInfo {
                 http: "background",
                 alt_svc: None,
-                metrics: false,
+                metrics: crate::config::MetricsAccess::Off,
                 is_tls: false,
                 connections: Gauge::default(),
                 location,

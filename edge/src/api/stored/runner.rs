@@ -559,7 +559,7 @@ fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointReq
         http: "batch",
         is_tls: false,
         alt_svc: None,
-        metrics: false,
+        metrics: crate::config::MetricsAccess::Off,
         connections: Gauge::default(),
         location,
         share: None,

@@ -172,7 +172,7 @@ impl<'a> ModelCaller<'a> {
             http: "verify",
             is_tls: false,
             alt_svc: None,
-            metrics: false,
+            metrics: crate::config::MetricsAccess::Off,
             connections: Gauge::default(),
             location: ClientLocation::Stored,
             share: None,

@@ -56,7 +56,7 @@ impl PublicPort {
                 tls: Some(TlsSource::Acme(certificate.clone())),
                 http3: true,
                 public_port: None,
-                metrics: false,
+                metrics: crate::config::MetricsAccess::Off,
                 challenges_only: false,
                 clients: ClientSettings::default(),
             };

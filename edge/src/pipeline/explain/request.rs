@@ -111,7 +111,7 @@ fn connection(country: Option<&str>) -> Result<ConnectionInfo, String> {
         http: "1.1",
         is_tls: false,
         alt_svc: None,
-        metrics: false,
+        metrics: crate::config::MetricsAccess::Off,
         connections: Gauge::default(),
         location,
         share: None,
