@@ -37,10 +37,16 @@ pub(crate) fn mask(CallRequest { arrival, caller, .. }: &mut CallRequest, call: 
     let kept = attribution.tags.iter().filter(|tag| unchecked.iter().all(|other| other != *tag));
     let tags: Vec<_> = kept.map(|tag| masked(&sets, tag)).collect();
     attribution.tags = TextSet::new(tags.iter().map(AsRef::as_ref).collect());
-    // A scenario that the operator has named selects budgets and routes.
-    if attribution.scenario.as_ref().is_some_and(|name| {
-        !caller.principal().scenarios.contains_key(name) && masked(&sets, name.as_str()) != name.as_str()
-    }) {
+    // A scenario that the operator has named selects budgets and models.
+    let principal = caller.principal();
+    let is_named = |name| {
+        principal.scenarios.contains_key(name) || principal.tenant_policy.scenarios.listed.contains_key(name)
+    };
+    if attribution
+        .scenario
+        .as_ref()
+        .is_some_and(|name| !is_named(name) && masked(&sets, name.as_str()) != name.as_str())
+    {
         attribution.scenario = WITHHELD_SCENARIO.parse().ok();
     }
 }
