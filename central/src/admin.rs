@@ -48,6 +48,7 @@ mod rollback;
 mod rollouts;
 mod route_explain;
 mod secrets;
+mod sources;
 mod storage;
 mod tokens;
 mod usage;
@@ -157,6 +158,7 @@ fn route_table() -> Routes {
     members::routes(&mut routes);
     backup::routes(&mut routes);
     removal::routes(&mut routes);
+    sources::routes(&mut routes);
     recovery::routes(&mut routes);
     credit::routes(&mut routes);
     refusals::routes(&mut routes);

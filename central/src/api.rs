@@ -82,7 +82,10 @@ pub use mcp::{
 };
 pub use me::{HeldRole, MeResponse};
 pub use objects::{ObjectChangeResponse, ObjectsResponse};
-pub use operators::{MAX_LISTED_MEMBERS, MEMBERS_HEADER, NewOperator, OperatorCertificate, OperatorRequest};
+pub use operators::{
+    CredentialTransfer, MAX_LISTED_MEMBERS, MEMBERS_HEADER, NewOperator, OperatorCertificate,
+    OperatorRequest, TransferredCredentials,
+};
 pub use people::{OwnKeys, PeoplePage, PersonRequest, PersonRow, PersonalKey, PersonalKeysRequest};
 pub use presets::{
     CatalogueEntriesResponse, KnownModelsResponse, PresetsResponse, ServerModel, ServerModelsRequest,

@@ -303,6 +303,12 @@ impl CentralNode {
         }))
     }
 
+    /// Whether the node knows that these credentials are revoked.
+    #[must_use]
+    pub fn has_revoked(&self, credentials: &NodeCredentials) -> bool {
+        self.endpoint.directory().check_certificate(&credentials.certificate()).is_err()
+    }
+
     /// The node's relay, for an edge in the same process.
     #[must_use]
     pub fn relay(&self) -> InProcessRelay {

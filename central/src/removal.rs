@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Only, Role};
+use central_core::access::sources::SourceCommand;
+use central_core::identities::IdentityCommand;
 use central_core::removal::{MemberCondition, MemberStep, NodeSet, Removal, RemovalCommand, next_step};
 use central_core::{Command, ReplicatedState};
 use futures_util::future::join_all;
@@ -26,6 +28,7 @@ pub(crate) async fn run(mesh: StatusCollector) {
     let mut stopping_since = BTreeMap::new();
     loop {
         mesh.host.sleep(INTERVAL).await;
+        end_expired_sources(&mesh).await;
         let mut due = mesh.consensus.read(|state| state.registry().removals.0.clone());
         due.retain(|_target, removal| {
             mesh.consensus.is_leader() && removal.drained_at <= mesh.consensus.wall()
@@ -49,6 +52,17 @@ pub(crate) async fn run(mesh: StatusCollector) {
                     tracing::debug!(%error, "failed to finish a removal; retrying");
                 }
             }
+        }
+    }
+}
+
+/// Any log entry ends the credentials of a source that has expired, but an idle mesh writes none.
+async fn end_expired_sources(mesh: &StatusCollector) {
+    let due = mesh.consensus.read(|state| state.sources().next_check);
+    if mesh.consensus.is_leader() && due.is_some_and(|due| due <= mesh.consensus.wall()) {
+        let check = IdentityCommand::Source(Only(Box::new(SourceCommand::Check)));
+        if let Err(error) = mesh.consensus.propose(Command::Identity(Only(check))).await {
+            tracing::debug!(%error, "failed to end the credentials of an expired source; retrying");
         }
     }
 }

@@ -11,6 +11,7 @@ mod quota;
 mod revocations;
 mod rollback;
 mod sessions;
+pub mod sources;
 mod tenant_admin;
 mod tokens;
 mod users;

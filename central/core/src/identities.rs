@@ -33,7 +33,8 @@ pub struct Identities {
     pub hosts: BTreeMap<Name, (String, u16)>,
     /// The periods whose role bindings a restore has lost, one per restore: the inclusive start and the exclusive end.
     pub lost_periods: Vec<(WallMs, WallMs)>,
-    /// The operators whose certificates need no role binding, even if they were issued in one of those periods.
+    /// The operators who are admins, even if their certificates were issued in one of those periods. From level 5 on, each
+    /// is here only until its binding is written.
     pub confirmed_admins: BTreeSet<Name>,
     /// Whether nodes share the limits that have no scope. It is here because nodes get it with the directory.
     pub shares_limits: Since<3, bool>,
@@ -181,6 +182,8 @@ pub enum IdentityCommand {
     JoinMachine(Only<4, MachineJoin>),
     /// Records or withdraws the address of a member's admin API.
     SetAdminAddress(Only<4, (Name, Option<String>)>),
+    /// A change of the sources of credentials.
+    Source(Only<5, Box<crate::access::sources::SourceCommand>>),
 }
 
 /// The reason why an [`IdentityCommand`] was rejected.
@@ -259,6 +262,11 @@ impl From<MachineRejection> for IdentityRejection {
     fn from(why: MachineRejection) -> Self {
         Self::Machine(Only(why))
     }
+}
+
+/// The ID under which `portolan nodes join-tokens list` shows a join token.
+pub(crate) fn token_id(hash: &KeyHash) -> String {
+    data_encoding::HEXLOWER.encode(hash.0.get(..6).unwrap_or_default())
 }
 
 impl TokenRecord {

@@ -91,6 +91,14 @@ fn terms(model: &mut Model) -> Option<&mut RegistrationPolicy> {
     Arc::make_mut(&mut model.policy.0).registration.as_mut()
 }
 
+pub(crate) fn token_mut<'a>(
+    catalog: &'a mut Catalog,
+    model: &ModelName,
+    name: &Name,
+) -> Option<&'a mut RegistrationToken> {
+    terms(catalog.models.get_mut(model)?)?.tokens.iter_mut().find(|token| token.name == *name)
+}
+
 fn issue(
     catalog: &mut Catalog,
     model: &ModelName,
@@ -119,7 +127,7 @@ fn issue(
 }
 
 /// Returns the token's name, if the model had it.
-fn revoke(catalog: &mut Catalog, model: &ModelName, token: &KeyHash) -> Option<Name> {
+pub(crate) fn revoke(catalog: &mut Catalog, model: &ModelName, token: &KeyHash) -> Option<Name> {
     let model = catalog.models.get_mut(model)?;
     let name = model.registration_token(token)?.name.clone();
     terms(model)?.tokens.retain(|other| other.name != name);

@@ -35,6 +35,8 @@ pub struct Survivors {
     pub edges: BTreeSet<Name>,
     /// The nodes to revoke.
     pub lost: NodeSet,
+    /// The admin who takes over what the lost machines' operators created. Without one, it ends.
+    pub heir: base::Since<5, Option<crate::access::Principal>>,
 }
 
 /// A step of a removal. The text identifies it: `region NAME` or `machine NAME`.

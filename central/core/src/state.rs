@@ -1,6 +1,7 @@
 //! The replicated state and [`ReplicatedState::apply`], the only way to change it.
 
 mod audit;
+mod callers;
 mod catalog;
 mod crash;
 mod expiry;
@@ -8,10 +9,12 @@ mod identities;
 mod keys;
 mod machines;
 mod nodes;
+mod operators;
 mod recovery;
 mod removal;
 mod revoked;
 mod rollouts;
+mod sources;
 mod staged;
 mod tenants;
 mod usage_store;
@@ -21,7 +24,7 @@ use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
 use base::{
-    BudgetId, Epoch, Era, Feature, KeyHash, Name, Only, Revision, Role, SharedMap, Since, Stamp, Unit, WallMs,
+    BudgetId, Epoch, Era, Feature, Name, Only, Revision, Role, SharedMap, Since, Stamp, Unit, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use wire::catalog::issuer::FetchedKeys;
@@ -29,9 +32,7 @@ use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectI
 use wire::control::NodeAddr;
 use wire::identity::Revocation;
 
-use crate::access::{
-    AdminToken, AdminTokenCommand, AdminTokens, ConsoleCommand, ConsoleCredential, ConsoleSessions, Principal,
-};
+use crate::access::{AdminTokenCommand, AdminTokens, ConsoleCommand, ConsoleSessions};
 use crate::acme::{AcmeCommand, AcmeState};
 use crate::catalog::IndexedCatalog;
 use crate::claims::ClaimTable;
@@ -84,6 +85,7 @@ pub struct ReplicatedState {
     deleted_apps: Since<3, crate::tenants::apps::DeletedApps>,
     renamed_regions: Since<4, BTreeMap<base::RegionName, base::RegionName>>,
     imposed: Since<4, crate::access::ImposedRestrictions>,
+    sources: Since<5, crate::access::sources::Sources>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -116,10 +118,10 @@ impl ReplicatedState {
             Command::Batch(commands) => CommandReply::Batch(
                 commands
                     .iter()
-                    .map(|command| self.apply_audited(now, command, &mut effects, &mut records))
+                    .map(|command| self.apply_with_sources(now, command, &mut effects, &mut records))
                     .collect(),
             ),
-            single => self.apply_audited(now, single, &mut effects, &mut records),
+            single => self.apply_with_sources(now, single, &mut effects, &mut records),
         };
         if effects.iter().any(|effect| matches!(effect, StateEffect::Receipts(_))) {
             self.usage_store.0.record_logged(revision);
@@ -440,18 +442,6 @@ impl ReplicatedState {
         &self.console_sessions.0
     }
 
-    /// The link or session with this hash, if it and the credential that it came from may be used now.
-    #[must_use]
-    pub fn console_credential(&self, hash: &KeyHash, now: WallMs) -> Option<&ConsoleCredential> {
-        let credential = self.console_sessions.0.get(hash, now)?;
-        let has_source = match &credential.principal {
-            Principal::Token(_) => self.usable_admin_token(&credential.source?, now).is_ok(),
-            Principal::Key(name) => self.catalog().keys.get(name)?.accepts(&credential.source?, now),
-            Principal::Certificate(_) | Principal::User { .. } => true,
-        };
-        (has_source && !self.is_barred(&credential.principal)).then_some(credential)
-    }
-
     fn change_console_sessions(&mut self, now: ApplyTime, command: &ConsoleCommand) -> CommandReply {
         self.console_sessions.0.apply(now.at, command);
         CommandReply::Done
@@ -461,47 +451,6 @@ impl ReplicatedState {
     #[must_use]
     pub const fn admin_tokens(&self) -> &AdminTokens {
         &self.admin_tokens.0
-    }
-
-    /// The token with this hash, if it may be used now.
-    ///
-    /// # Errors
-    /// The reason, for the audit log.
-    pub fn usable_admin_token(&self, hash: &KeyHash, now: WallMs) -> Result<&AdminToken, String> {
-        let token = self.admin_tokens().get(hash).ok_or("no token has this secret")?;
-        let why = if token.revoked.is_some() {
-            "is revoked"
-        } else if !token.is_valid(now) {
-            "has expired"
-        } else if token.identity.tenant().is_some_and(|tenant| !self.catalog.tenants.contains_key(tenant)) {
-            "belongs to a deleted tenant"
-        } else if self.is_barred(&token.identity.creator) {
-            "has a creator who is revoked or denied"
-        } else {
-            return Ok(token);
-        };
-        Err(format!("token {} {why}", token.identity.name))
-    }
-
-    /// Whether a principal can no longer authenticate. Whoever stole its credentials may have created tokens with them.
-    #[must_use]
-    pub fn is_barred(&self, principal: &Principal) -> bool {
-        match principal {
-            Principal::Certificate(name) => {
-                self.identities.revoked.contains_key(&(Role::Operator, name.clone()))
-            }
-            Principal::User { issuer, subject, .. } => {
-                let issuer = self.catalog().issuers.get(issuer);
-                let email = principal.profile().and_then(|profile| profile.email.as_deref());
-                issuer.is_none_or(|issuer| issuer.sign_in.is_none() || issuer.deny.has_user(subject, email))
-            }
-            Principal::Token(token) => self.is_barred(&token.creator),
-            Principal::Key(name) => self
-                .catalog()
-                .keys
-                .get(name)
-                .is_none_or(|key| key.revoked || self.catalog().excludes_holder(key)),
-        }
     }
 
     fn change_admin_tokens(&mut self, now: ApplyTime, command: &AdminTokenCommand) -> CommandReply {
@@ -533,7 +482,11 @@ impl ReplicatedState {
     pub fn revoke_operators(&mut self, at: WallMs, names: &[Name]) -> bool {
         let revocation =
             |name: &Name| Revocation { role: Role::Operator, node: name.clone(), readmitted: None };
-        self.repeat_revocations(at, &names.iter().map(revocation).collect::<Vec<_>>(), at)
+        // An edge cannot tell a readmitted name's former certificates, which stay revoked, from its new ones.
+        let is_unknown =
+            |name: &&Name| !self.identities.revoked.contains_key(&(Role::Operator, Name::clone(name)));
+        let revocations: Vec<_> = names.iter().filter(is_unknown).map(revocation).collect();
+        self.repeat_revocations(at, &revocations, at)
     }
 
     /// Adds the revocations of a list that was current at `as_of`, and returns whether one was new. None is lifted. They

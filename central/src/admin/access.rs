@@ -30,7 +30,7 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn me(State(admin): SharedState, Extension(by): ActorExtension) -> Json<api::MeResponse> {
     let groups = match &by.principal {
         Principal::User { groups, .. } => groups.clone(),
-        Principal::Certificate(_) | Principal::Token(_) | Principal::Key(_) => Vec::new(),
+        _other => Vec::new(),
     };
     let permissions = Permission::ALL.into_iter().filter(|permission| by.grants.allows(*permission));
     let response = api::MeResponse {
@@ -69,9 +69,13 @@ impl AdminState {
     pub(super) fn authority(&self, by: &Actor, current: &Catalog) -> ChangeAuthority {
         let revoked = self.consensus.read(|state| {
             let all = state.identities().revoked.iter();
-            all.filter(|((role, _name), record)| *role == Role::Operator && record.readmitted.is_none())
-                .map(|((_role, name), _record)| name.clone())
-                .collect()
+            let revoked = all
+                .filter(|((role, _name), record)| *role == Role::Operator && record.readmitted.is_none())
+                .map(|((_role, name), _record)| name);
+            let bound = current.role_bindings.values().flat_map(|binding| &binding.certificates);
+            let needs_binding =
+                |name: &&base::Name| matches!(state.certificate_holder(name), Principal::BoundCertificate(_));
+            revoked.chain(bound.filter(needs_binding)).cloned().collect()
         });
         let indexed = self.consensus.read(|state| state.indexed_catalog().clone());
         let imposed = self.consensus.read(|state| state.imposed().clone());

@@ -7,7 +7,6 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use central_core::access::Permission;
-use central_core::access::Principal;
 use http::header::CONTENT_TYPE;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
@@ -47,9 +46,8 @@ async fn download(
             return Err(error);
         }
     };
-    if let Principal::Certificate(name) = &by.principal {
-        export.manifest.operator = Some(name.clone());
-    }
+    // From level 5 on, the backup itself has the caller's binding.
+    export.manifest.operator = by.principal.certificate().filter(|_name| !admin.tracks_sources()).cloned();
     let (chunks, mut queue) = mpsc::channel(QUEUED_CHUNKS);
     drop(admin.host.spawn("backup", async move {
         let what = format!("log index {}", export.manifest.revision);

@@ -182,7 +182,7 @@ impl AdminState {
         Ok(self.consensus.read(read))
     }
 
-    async fn change_identities(&self, command: IdentityCommand) -> Result<(), AdminError> {
+    pub(super) async fn change_identities(&self, command: IdentityCommand) -> Result<(), AdminError> {
         match self.consensus.propose(Command::Identity(Only(command))).await? {
             CommandReply::Refused(why) => Err(why.into()),
             _done => Ok(()),

@@ -30,6 +30,8 @@ use secret::{GeneratedSecret, request_digest};
 
 const DEFAULT_OVERLAP_S: u64 = 3_600;
 const MAX_OVERLAP_S: u64 = 30 * 86_400;
+/// Maximum number of a key's replaced secrets whose overlaps have not ended.
+const MAX_REPLACED_SECRETS: usize = 8;
 /// A hundred years, which keeps every expiry within the years that files can express.
 const MAX_LIFETIME: Duration = Duration::from_secs(36_525 * 86_400);
 /// Maximum number of names in a minted key's `models`.
@@ -155,7 +157,16 @@ impl AdminState {
                 ));
             }
             let rotation = Rotation { at, overlap: Duration::from_secs(overlap_s), expires, request: digest };
-            Ok(Some(vec![Change::Put(CatalogObject::Key(keys::rotate(key, secret.stored(), rotation)))]))
+            let rotated = keys::rotate(key, secret.stored(), rotation);
+            let has_several = self.consensus.read(|state| state.supports(base::Feature::CredentialSources));
+            let limit = if has_several { MAX_REPLACED_SECRETS } else { 1 };
+            if rotated.replaced().count() > limit {
+                return Err(AdminError::conflict(format!(
+                    "the overlap of an earlier rotation has not ended, and a key keeps at most {limit} replaced secrets; \
+                     wait for its end, or end them all with an overlap of 0"
+                )));
+            }
+            Ok(Some(vec![Change::Put(CatalogObject::Key(rotated))]))
         };
         self.issue_secret(by, name, &secret, &|current| self.authorized(by, current, plan(current)?)).await
     }

@@ -64,7 +64,7 @@ async fn remove(
     Extension(by): ActorExtension,
     PathParams(id): PathParams<u64>,
 ) -> ApiResult<api::MembersResponse> {
-    let done = admin.remove_member(NodeId(id)).await;
+    let done = admin.remove_member(&by, NodeId(id)).await;
     audit(&by, "remove member", &id.to_string(), &done);
     done?;
     Ok(list(State(admin)).await)
@@ -123,9 +123,12 @@ impl AdminState {
         )))
     }
 
-    async fn remove_member(&self, id: NodeId) -> Result<(), AdminError> {
+    async fn remove_member(&self, by: &Actor, id: NodeId) -> Result<(), AdminError> {
         self.announce_member_change("members.remove", &id.to_string()).await?;
         self.wait_for_audit_copy(id).await?;
+        let member =
+            self.consensus.read(|state| state.registry().members.get(&id).map(|node| node.name.clone()));
+        self.keep_caller(by, member.as_slice()).await?;
         Ok(self.consensus.change_members(MemberChange::Remove(id)).await?)
     }
 

@@ -1,7 +1,6 @@
 //! The admin handler that signs operators' certificates with the delegated CA, at any member.
 //!
-//! Only an admin's certificate may call it. A certificate without a role binding is an admin's, so a lesser role would
-//! gain rights, and a token or a session would outlive its revocation.
+//! Only an admin's certificate may call it: a certificate for a name has every role that the name is bound to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +8,8 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::Role;
-use central_core::access::Permission;
+use central_core::access::sources::SourceCommand;
+use central_core::access::{Grants, Permission};
 use central_core::audit::{AuditCategory, AuditEvent};
 use central_core::identities::IdentityRejection;
 use mesh::NodeIdentity;
@@ -67,7 +67,13 @@ async fn sign(
         return Err(AdminError::forbidden(format!("{} is no longer an admin", by.name)));
     }
     let action = if request.operator.is_some() { "operator.issue" } else { "operator.renew" };
-    let signed = certify(&admin, &presented, &request)?;
+    let mut signed = certify(&admin, &presented, &request)?;
+    if request.operator.is_some() && admin.tracks_sources() {
+        admin.change_sources(SourceCommand::Issue(signed.name.clone(), by.name.clone())).await?;
+    }
+    let roles =
+        admin.consensus.read(|state| Grants::of(&state.certificate_holder(&signed.name), state.catalog()));
+    signed.roles = Some(super::access::held_roles(&roles));
     let event = AuditEvent::new(AuditCategory::Change, audit_actor(&by), &format!("POST {PATH}"), action);
     admin.audit.commit(event.with_target(&format!("{} for {} days", signed.name, request.days))).await?;
     Ok(Json(signed))
@@ -83,11 +89,14 @@ fn certify(
     let own = pki::describe(presented).map_err(internal)?;
     let mut identity = NodeIdentity::from_certificate(presented).map_err(internal)?;
     let (public_key, issued) = match &request.operator {
+        None if identity.role != Role::Operator => {
+            return Err(AdminError::forbidden("a central node renews its own certificate"));
+        }
         None => (&own.public_key, own.issued()),
         Some(operator) => {
             pki::check_public_key(&operator.public_key)
                 .map_err(|error| AdminError::unprocessable(format!("operator.public_key: {error}")))?;
-            identity.node = operator.name.clone();
+            (identity.role, identity.node) = (Role::Operator, operator.name.clone());
             (&operator.public_key, now)
         }
     };
@@ -104,6 +113,7 @@ fn certify(
         certificate,
         authorities: authority.certificate,
         expires,
+        roles: None,
     })
 }
 

@@ -186,6 +186,8 @@ async fn list_people(
         admin.consensus.read(|state| (state.indexed_catalog().clone(), state.key_records().clone()));
     check_reach(&by, &catalog, &tenant)?;
     let now = admin.consensus.wall();
+    let users = admin.consensus.read(|state| state.sources().users.clone());
+    let terms = catalog.personal_keys(&tenant);
     let paying = personal::budgets(&catalog, &tenant);
     let keys = catalog.keys_from(Some(&tenant), personal::NAME_PREFIX, &cursor);
     let keys: Vec<(&Key, &Person)> = keys.filter_map(|key| Some((key, key.person()?))).collect();
@@ -197,6 +199,7 @@ async fn list_people(
             subject: person.subject.clone(),
             user_hash: person.user.to_string(),
             removed: catalog.excludes_holder(newest),
+            left: users.get(&person.user).zip(terms).is_some_and(|(user, terms)| !user.is_listed(terms)),
             active_keys: own
                 .iter()
                 .filter(|(key, _person)| list::state(&catalog, key, now) == api::KeyState::Active)

@@ -88,10 +88,13 @@ impl AdminState {
         })?;
         let is_silent =
             |edge: &&Name| !edges.contains(*edge) && !lost.contains(&(Role::Edge, (*edge).clone()));
+        let names: Vec<Name> = lost.iter().map(|(_role, name)| name.clone()).collect();
+        let heir = (request.keep_credentials && self.tracks_sources()).then(|| by.principal.clone());
         let response = api::RecoveryResponse {
+            credentials: if heir.is_some() { Vec::new() } else { self.ending_credentials(by, &names) },
             leader: survey.newest.1.name.clone(),
             survivors: survey.survivors.values().map(|node| node.name.clone()).collect(),
-            lost: lost.iter().map(|(_role, name)| name.clone()).collect(),
+            lost: names,
             silent_edges: answers.keys().filter(is_silent).cloned().collect(),
             epoch: self.consensus.read(ReplicatedState::epoch),
             edge_epoch: answers.values().flatten().map(|contact| contact.epoch).max(),
@@ -103,7 +106,7 @@ impl AdminState {
                 ))
             };
             let regions = self.webhooks.known_regions();
-            self.consensus.recover(survey, edges, lost).await.map_err(unfinished)?;
+            self.consensus.recover(survey, edges, lost, heir).await.map_err(unfinished)?;
             self.consensus.read_index().await.map_err(|error| unfinished(error.to_string()))?;
             self.webhooks.report_removed(&regions).await;
         }
@@ -127,7 +130,10 @@ impl AdminState {
 
 /// Refuses if an edge knows of another cluster, or knows that the caller is revoked.
 fn check_edges(answers: &EdgeAnswers, era: Era, by: &Actor) -> Result<(), AdminError> {
-    let Principal::Certificate(operator) = &by.principal else {
+    let (Principal::Certificate(operator)
+    | Principal::BoundCertificate(base::Only(operator))
+    | Principal::Member(base::Only(operator))) = &by.principal
+    else {
         return Err(AdminError::forbidden(
             "a recovery needs an admin's certificate; run it on a surviving machine",
         ));

@@ -17,7 +17,7 @@ use super::http::error::AdminError;
 use super::http::extract::JsonBody;
 use super::http::routes::Routes;
 use super::members::audit;
-use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::removal::member_step;
 
@@ -57,9 +57,10 @@ async fn begin(
 ) -> ApiResult<api::RemovalResponse> {
     admin.consensus.read_index_for_change().await?;
     let node = admin.overview.links.endpoint().identity().node;
-    let (response, nodes) = admin.consensus.read(|state| resolve(state, &request, node))?;
+    let (mut response, nodes) = admin.consensus.read(|state| resolve(state, &request, node))?;
+    response.credentials = admin.ending_credentials(&by, &response.members);
     if !nodes.is_empty() {
-        let done = Box::pin(admin.begin_removal(&request, &response.target, nodes)).await;
+        let done = Box::pin(admin.begin_removal(&by, &request, &response, nodes)).await;
         if !request.dry_run {
             audit(&by, "remove", &response.target, &done);
         }
@@ -98,14 +99,18 @@ fn resolve(
     let [members, edges]: [Vec<Name>; 2] = [Role::Central, Role::Edge]
         .map(|role| nodes.iter().filter(|node| node.0 == role).map(|node| node.1.clone()).collect());
     nodes.retain(|node| !state.is_removed(node) && !state.registry().removals.contains_key(&target));
-    Ok((api::RemovalResponse { target, region, members, edges, models, node }, nodes))
+    Ok((
+        api::RemovalResponse { target, region, members, edges, models, node, credentials: Vec::new() },
+        nodes,
+    ))
 }
 
 impl AdminState {
     async fn begin_removal(
         &self,
+        by: &Actor,
         request: &api::RemovalRequest,
-        target: &str,
+        api::RemovalResponse { target, members, .. }: &api::RemovalResponse,
         nodes: NodeSet,
     ) -> Result<(), AdminError> {
         let mut edges = self.edge_nodes();
@@ -139,6 +144,7 @@ impl AdminState {
         if request.dry_run {
             return Ok(());
         }
+        self.keep_caller(by, members).await?;
         let mut drained_at = self.consensus.wall();
         if let Some(region) = request.region.clone().filter(|_region| !running_edges.is_empty()) {
             let site = SiteName::Region(region);

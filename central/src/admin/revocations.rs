@@ -77,6 +77,7 @@ impl AdminState {
         let by = by.name.clone();
         let now = self.consensus.wall();
         let (revoked, level) = self.consensus.read(|state| (state.revoked(), state.level()));
+        let machines = self.consensus.read(|state| state.sources().machines.clone());
         let hosts = Arc::clone(&self.allowed_hosts);
         self.compute(move || {
             // Neither a secret that was revoked since nor a malformed one may hide the other objects.
@@ -90,6 +91,7 @@ impl AdminState {
                 current: &authority.indexed.successor(Catalog::clone(&current)),
                 previous: &request.previous.iter().cloned().collect(),
                 author: &authority.principal,
+                machines: &machines,
                 level,
                 now,
             };

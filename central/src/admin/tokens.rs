@@ -10,7 +10,7 @@ use central_core::access::{
 };
 use central_core::{Command, CommandReply, ReplicatedState};
 use settings::redact;
-use wire::catalog::{AdminRole, Catalog};
+use wire::catalog::{AdminRole, Catalog, RoleBinding};
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams, QueryParams};
@@ -33,6 +33,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes
         .get("/v1/admin-tokens", list, Permission::ReadConfig)
         .describe("list_admin_tokens", "Lists the admin API's tokens by name, without their secrets.")
+        .query::<String>("tenant", "Only the tokens whose own role is in this tenant.")
         .query::<String>("cursor", "The `next` of the previous page.")
         .page_limit(PAGE_LIMITS);
     routes
@@ -71,6 +72,7 @@ async fn list(
     let mut query = QueryReader::new(pairs)?;
     let limit = query.page_limit()?;
     let cursor = query.take::<String>("cursor")?.unwrap_or_default();
+    let tenant = query.take::<base::TenantName>("tenant")?;
     query.finish()?;
     admin.consensus.read_index().await?;
     let state = admin.consensus.read(ReplicatedState::clone);
@@ -82,10 +84,11 @@ async fn list(
             .filter(|(_hash, token)| {
                 token.identity.name.as_str() > cursor.as_str() && is_visible(&by, token, state.catalog())
             })
+            .filter(|(_hash, token)| tenant.is_none() || token.identity.tenant() == tenant.as_ref())
             .collect();
         following.sort_unstable_by(|one, other| one.1.identity.name.cmp(&other.1.identity.name));
         let items: Vec<_> =
-            following.iter().take(limit).map(|(hash, token)| row(&state, hash, token, now)).collect();
+            following.iter().take(limit).map(|(_hash, token)| row(&state, token, now)).collect();
         let next = items.last().filter(|_last| following.len() > limit).map(|last| last.name.to_string());
         Json(api::AdminTokenPage { items, next })
     };
@@ -231,6 +234,15 @@ fn delegate(
             )));
         }
     }
+    let is_narrower = |binding: &RoleBinding| {
+        binding.tokens.contains(&name)
+            && grant.as_ref().is_some_and(|own| !Grants::from_iter([Grant::of(binding)]).covers(own))
+    };
+    if catalog.role_bindings.values().any(is_narrower) {
+        return Err(AdminError::conflict(format!(
+            "a role binding lists token {name} with less than this role; choose another name, or leave out the role"
+        )));
+    }
     let identity = TokenIdentity { name, grant, creator: creator.with_bound_groups(catalog) };
     if identity.roles(catalog).iter().next().is_none() {
         return Err(AdminError::invalid(
@@ -253,15 +265,15 @@ fn is_visible(by: &Actor, token: &AdminToken, catalog: &Catalog) -> bool {
         || token.identity.creator.is_same_caller(&by.principal)
 }
 
-fn row(state: &ReplicatedState, hash: &KeyHash, token: &AdminToken, now: WallMs) -> api::AdminTokenRow {
+fn row(state: &ReplicatedState, token: &AdminToken, now: WallMs) -> api::AdminTokenRow {
     let active = active_row(state.catalog(), token);
     let is_orphaned = token.identity.tenant().is_some_and(|name| !state.catalog().tenants.contains_key(name));
-    let word = if token.revoked.is_some() || is_orphaned {
+    let word = if now < token.expires && state.is_barred(&token.identity.creator) && !is_orphaned {
+        "creator_revoked"
+    } else if token.revoked.is_some() || is_orphaned {
         "revoked"
     } else if !token.is_valid(now) {
         "expired"
-    } else if state.usable_admin_token(hash, now).is_err() {
-        "creator_revoked"
     } else {
         return active;
     };

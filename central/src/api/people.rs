@@ -61,6 +61,9 @@ pub struct PersonRow {
     pub user_hash: String,
     /// Whether the tenant or the issuer no longer admits the person.
     pub removed: bool,
+    /// Whether the person's last sign-in showed none of the groups and claims that may have keys.
+    #[serde(default)]
+    pub left: bool,
     /// The number of keys that work now.
     pub active_keys: usize,
     /// The time at which the keys lapse without a sign-in.

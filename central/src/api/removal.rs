@@ -30,6 +30,9 @@ pub struct RemovalResponse {
     pub models: Vec<ModelName>,
     /// The responding node.
     pub node: Name,
+    /// The credentials that end with the machines' operators, unless another admin first takes them over.
+    #[serde(default)]
+    pub credentials: Vec<String>,
 }
 
 /// A row of `GET /v1/removals`.
@@ -48,6 +51,9 @@ pub struct RecoveryRequest {
     pub lost: Vec<Name>,
     /// Only checks the request.
     pub dry_run: bool,
+    /// Makes the caller the source of the certificates and tokens that the lost machines' operators created.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_credentials: bool,
 }
 
 /// Response to `POST /v1/recovery`.
@@ -65,4 +71,7 @@ pub struct RecoveryResponse {
     pub epoch: Epoch,
     /// The newest version at any edge that answers.
     pub edge_epoch: Option<Epoch>,
+    /// The credentials that end with the lost machines' operators.
+    #[serde(default)]
+    pub credentials: Vec<String>,
 }

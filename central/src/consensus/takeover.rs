@@ -158,10 +158,11 @@ impl Consensus {
         survey: MemberSurvey,
         edges: BTreeSet<base::Name>,
         lost: NodeSet,
+        heir: Option<central_core::access::Principal>,
     ) -> Result<(), String> {
         let at = self.wall();
         let era = central_core::recovery::next_era(survey.era, at);
-        let survivors = Survivors { era, members: survey.survivors.clone(), edges, lost };
+        let survivors = Survivors { era, members: survey.survivors.clone(), edges, lost, heir: heir.into() };
         let mut command = Command::Removal(Only(Box::new(RemovalCommand::Recover(survivors))));
         if let Some(scope) = AuditScope::current() {
             command = self.attributed(&scope, command);

@@ -131,11 +131,12 @@ async fn what_cannot_be_applied_changes_nothing_and_says_where() {
 #[tokio::test]
 async fn only_operators_come_in() {
     let world = TestMesh::start().await;
-    for stranger in ["edge/eu/e1", "central/eu/c2"] {
+    // Only the node's own certificate is that of its owner.
+    for (stranger, refusal) in [("edge/eu/e1", "alert"), ("central/eu/c2", "closed")] {
         // In TLS 1.3 the client finishes first, so the rejection arrives with the first response.
         let mut stream = world.connect_admin(stranger).await.unwrap();
         let refused = stream.read_u8().await.unwrap_err().to_string();
-        assert!(refused.contains("alert"), "{stranger}: {refused}");
+        assert!(refused.contains(refusal), "{stranger}: {refused}");
     }
     world.stop().await;
 }

@@ -204,6 +204,8 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: login::AdminTokensCommand,
     },
+    /// Take over the certificates and tokens that another admin created, so that they outlast that admin
+    TransferCredentials(login::TransferArgs),
     /// Print a one-time link that signs you in to the web console
     Console(login::ConsoleArgs),
     /// Show your identity, roles and permissions

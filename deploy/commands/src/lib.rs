@@ -89,6 +89,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Login(options) => commands::login::login(&options),
         Command::Logout(options) => commands::login::logout(&options),
         Command::AdminTokens { command } => commands::admin_tokens::run(&command),
+        Command::TransferCredentials(options) => commands::admin_tokens::transfer(&options),
         Command::Console(options) => commands::console::run(&options),
         Command::Whoami(report) => commands::whoami::whoami(&report),
         Command::Rollback(options) => commands::rollback(&options),

@@ -134,7 +134,13 @@ async fn run_member(
     let admin_address = reachable(central.admin_addr().map_err(central_failed)?).to_string();
     let operator = NodeCredentials::load(host, &dir.credentials(base::Role::Operator)).await;
     let operator = operator.map_err(CliError::local)?;
-    let admin = AdminClient::new(host, std::slice::from_ref(&admin_address), &operator)?;
+    // The owner of the directory gets in even if another admin has revoked its operator.
+    let admin_role = if central.has_revoked(&operator) { base::Role::Central } else { base::Role::Operator };
+    let own = match admin_role {
+        base::Role::Operator => operator.clone(),
+        role => NodeCredentials::load(host, &dir.credentials(role)).await.map_err(CliError::local)?,
+    };
+    let admin = AdminClient::new(host, std::slice::from_ref(&admin_address), &own)?;
     let renewal = central.keep_renewed(operator);
     let gateway = Gateway {
         host,
@@ -143,6 +149,7 @@ async fn run_member(
         state: &state,
         admin,
         admin_address,
+        admin_role,
         relay: central.relay(),
         health: central.config_health(),
         has_vault: configs.central.vault.is_some(),
@@ -194,6 +201,8 @@ struct Gateway<'a> {
     state: &'a ServeState,
     admin: AdminClient,
     admin_address: String,
+    /// The role of the credentials that `admin` and the local commands use.
+    admin_role: base::Role,
     relay: InProcessRelay,
     health: ConfigHealth,
     has_vault: bool,
@@ -235,6 +244,7 @@ impl Gateway<'_> {
                 .is_some_and(|own| own.listen.ip().is_loopback() || own.url.is_some());
         let mut info = bound.info;
         info.admin.push(self.admin_address.clone());
+        info.operator = self.dir.credentials(self.admin_role);
         info.console = console;
         info.reload_error = reloader.error();
         info.save(self.dir)?;

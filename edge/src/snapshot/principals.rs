@@ -267,9 +267,9 @@ impl PrincipalIndex {
         }
     }
 
-    /// Both secrets of a rotated key share its limiters and budgets.
+    /// All secrets of a rotated key share its limiters and budgets.
     fn add_secrets(&mut self, key: &Key, principal: Principal) {
-        if let Some(previous) = key.previous() {
+        for previous in key.replaced() {
             let until = key.valid_until().map_or(previous.until, |expires| expires.min(previous.until));
             let replaced = Principal { valid_until: Some(until), is_replaced: true, ..principal.clone() };
             self.by_hash.insert(previous.hash, Arc::new(replaced));

@@ -51,7 +51,7 @@ pub enum SecretOrigin {
 pub struct ChangeAuthority {
     pub principal: Principal,
     pub grants: Grants,
-    /// The names of revoked operators' certificates.
+    /// The names of the operators' certificates that have no role without a binding, such as revoked ones.
     pub revoked: BTreeSet<Name>,
     /// The current or a slightly newer configuration, for its indexes.
     pub indexed: IndexedCatalog,
@@ -152,7 +152,7 @@ impl ChangeAuthority {
             (_, Some(BudgetScope::Tenant(_) | BudgetScope::Model(..))) => {
                 "change a budget of a whole tenant or of a model"
             }
-            // A binding narrows a certificate, and without one the certificate is an admin.
+            // A binding narrows the certificate of a machine, which is an admin without one.
             (CatalogObject::RoleBinding(binding), _) if !binding.certificates.is_empty() => {
                 "change a binding of certificates"
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use base::{Name, Since, TenantId, TenantName};
+use base::{Name, Only, Since, TenantId, TenantName};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{AdminRole, Catalog, RoleBinding};
 
@@ -13,7 +13,8 @@ use crate::collect::CollectOrdered as _;
 /// An authenticated caller of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Principal {
-    /// The holder of an operator's certificate with this name.
+    /// The holder of an operator's certificate that is an admin unless a binding names it: that of a member's machine or of
+    /// the mesh's first operator, or any below level 5.
     Certificate(Name),
     /// A user who signed in at an issuer.
     User {
@@ -30,6 +31,10 @@ pub enum Principal {
     Token(Box<TokenIdentity>),
     /// The holder of the API key with this name, signed in to the console. It has no role.
     Key(Name),
+    /// The holder of any other operator's certificate, which has only the roles of its bindings.
+    BoundCertificate(Only<5, Name>),
+    /// The holder of the responding central node's own certificate. It is an admin whatever the bindings say.
+    Member(Only<5, Name>),
 }
 
 /// The parts of an admin API token that decide its roles.
@@ -61,6 +66,13 @@ impl TokenIdentity {
         let of_creator = Grants::of(&self.creator, catalog);
         given.0.into_iter().filter(|grant| of_creator.covers(grant)).collect()
     }
+
+    /// Whether the creator still has the token's own role, or any if it has none. A blocked tenant may return, so its
+    /// roles count.
+    pub(crate) fn is_backed(&self, catalog: &Catalog) -> bool {
+        let held = Grants::given(&self.creator, catalog);
+        self.grant.as_ref().map_or(!held.0.is_empty(), |grant| held.covers(grant))
+    }
 }
 
 impl Principal {
@@ -68,10 +80,20 @@ impl Principal {
     #[must_use]
     pub const fn method(&self) -> &'static str {
         match self {
-            Self::Certificate(_) => "certificate",
+            Self::Certificate(_) | Self::BoundCertificate(_) | Self::Member(_) => "certificate",
             Self::User { .. } => "oidc",
             Self::Token(_) => "token",
             Self::Key(_) => "key",
+        }
+    }
+
+    /// The name in an operator's certificate.
+    #[must_use]
+    pub const fn certificate(&self) -> Option<&Name> {
+        if let Self::Certificate(name) | Self::BoundCertificate(Only(name)) = self {
+            Some(name)
+        } else {
+            None
         }
     }
 
@@ -82,23 +104,26 @@ impl Principal {
             (Self::User { issuer, subject, .. }, Self::User { issuer: at, subject: known_as, .. }) => {
                 issuer == at && subject == known_as
             }
-            _others => self == other,
+            _others => {
+                self == other || self.certificate().is_some_and(|name| other.certificate() == Some(name))
+            }
         }
     }
 
     /// The principal without the groups that neither a binding nor `personal_keys` names.
     #[must_use]
     pub fn with_bound_groups(&self, catalog: &Catalog) -> Self {
+        self.with_groups(&Self::bound_groups(catalog))
+    }
+
+    pub(crate) fn bound_groups(catalog: &Catalog) -> BTreeSet<&String> {
+        let of_terms = crate::keys::personal::all_terms(catalog).flat_map(|(_tenant, terms)| &terms.groups);
+        catalog.role_bindings.values().flat_map(|binding| &binding.groups).chain(of_terms).collect_set()
+    }
+
+    pub(crate) fn with_groups(&self, named: &BTreeSet<&String>) -> Self {
         let mut principal = self.clone();
         if let Self::User { groups, .. } = &mut principal {
-            let of_terms =
-                crate::keys::personal::all_terms(catalog).flat_map(|(_tenant, terms)| &terms.groups);
-            let named = catalog
-                .role_bindings
-                .values()
-                .flat_map(|binding| &binding.groups)
-                .chain(of_terms)
-                .collect_set();
             groups.retain(|group| named.contains(group));
         }
         principal
@@ -106,7 +131,9 @@ impl Principal {
 
     pub(super) fn is_named_by(&self, binding: &RoleBinding) -> bool {
         match self {
-            Self::Certificate(name) => binding.certificates.contains(name),
+            Self::Certificate(name) | Self::BoundCertificate(Only(name)) => {
+                binding.certificates.contains(name)
+            }
             Self::User { issuer, subject, groups, profile } => {
                 binding.issuer.as_ref() == Some(issuer)
                     && (binding.subjects.contains(subject)
@@ -114,16 +141,17 @@ impl Principal {
                         || binding.groups.iter().any(|group| groups.contains(group)))
             }
             Self::Token(token) => binding.tokens.contains(&token.name),
-            Self::Key(_) => false,
+            Self::Key(_) | Self::Member(_) => false,
         }
     }
 }
 
 impl fmt::Display for Principal {
-    /// `NAME`, `user:ISSUER:SUBJECT`, `token:NAME` or `key:NAME`. A [`Name`] has no colon, so no two principals look alike.
+    /// `NAME`, `user:ISSUER:SUBJECT`, `token:NAME`, `key:NAME` or `member:NAME`. A [`Name`] has no colon, so no two principals look alike.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Certificate(name) => write!(f, "{name}"),
+            Self::Certificate(name) | Self::BoundCertificate(Only(name)) => write!(f, "{name}"),
+            Self::Member(Only(name)) => write!(f, "member:{name}"),
             Self::User { issuer, subject, .. } => write!(f, "user:{issuer}:{subject}"),
             Self::Token(token) => write!(f, "token:{}", token.name),
             Self::Key(name) => write!(f, "key:{name}"),
@@ -199,6 +227,12 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// The role that a binding gives.
+    #[must_use]
+    pub fn of(binding: &RoleBinding) -> Self {
+        Self { role: binding.role, tenant: binding.tenant.clone() }
+    }
+
     /// Whether the role has `permission` within its scope.
     #[must_use]
     pub fn has(&self, permission: Permission) -> bool {
@@ -258,17 +292,21 @@ impl Reach {
 pub struct Grants(BTreeSet<Grant>);
 
 impl Grants {
-    /// The roles that `catalog` gives to `principal`. A certificate that no binding names is an admin of the mesh.
+    /// The roles that `catalog` gives to `principal`.
     #[must_use]
     pub fn of(principal: &Principal, catalog: &Catalog) -> Self {
+        Self::given(principal, catalog).without_blocked(catalog)
+    }
+
+    fn given(principal: &Principal, catalog: &Catalog) -> Self {
         if let Principal::Token(token) = principal {
-            return token.roles(catalog).without_blocked(catalog);
+            return token.roles(catalog);
         }
         let grants = Self::bound(catalog, |binding| principal.is_named_by(binding));
-        if grants.0.is_empty() && matches!(principal, Principal::Certificate(_)) {
+        if grants.0.is_empty() && matches!(principal, Principal::Certificate(_) | Principal::Member(_)) {
             return Self(BTreeSet::from([Grant { role: AdminRole::Admin, tenant: None }]));
         }
-        grants.without_blocked(catalog)
+        grants
     }
 
     fn without_blocked(mut self, catalog: &Catalog) -> Self {
@@ -279,7 +317,7 @@ impl Grants {
 
     fn bound(catalog: &Catalog, applies: impl Fn(&RoleBinding) -> bool) -> Self {
         let bindings = catalog.role_bindings.values().filter(|binding| applies(binding));
-        bindings.map(|binding| Grant { role: binding.role, tenant: binding.tenant.clone() }).collect()
+        bindings.map(Grant::of).collect()
     }
 
     /// The roles, in a fixed order.

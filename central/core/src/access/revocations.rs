@@ -25,6 +25,8 @@ pub struct RevocationContext<'a> {
     pub previous: &'a BTreeSet<String>,
     /// The admin who applies the files, and who keeps that role.
     pub author: &'a Principal,
+    /// The machines whose certificates are admins unless a binding names them.
+    pub machines: &'a BTreeSet<base::Name>,
     /// The format level of the mesh.
     pub level: u16,
     pub now: WallMs,
@@ -167,6 +169,8 @@ impl<'a> FileObjects<'a> {
             }
             (CatalogObject::RoleBinding(Only(own)), CatalogObject::RoleBinding(wanted)) => {
                 narrowing::members(own, wanted);
+                own.certificates
+                    .retain(|name| wanted.certificates.contains(name) || self.needs_binding(name));
                 (own.role, own.tenant) = (wanted.role, wanted.tenant.clone());
                 let fallback = (ended != *old).then(|| self.blocked(old.clone()));
                 return [ended].into_iter().chain(fallback).collect();
@@ -234,6 +238,13 @@ impl<'a> FileObjects<'a> {
         }
     }
 
+    /// Whether a certificate could be an admin without its binding.
+    fn needs_binding(&self, certificate: &base::Name) -> bool {
+        !base::Feature::CredentialSources.exists_at(self.context.level)
+            || wire::identity::machine_of_node(certificate, base::Role::Operator)
+                .is_some_and(|machine| self.context.machines.contains(&machine))
+    }
+
     fn blocked(&self, mut object: CatalogObject) -> CatalogObject {
         match &mut object {
             CatalogObject::Key(key) => self.expire(key),
@@ -247,6 +258,7 @@ impl<'a> FileObjects<'a> {
             CatalogObject::RoleBinding(Only(binding)) => {
                 (binding.groups, binding.subjects, binding.tokens) = (Vec::new(), Vec::new(), Vec::new());
                 binding.claims.clear();
+                binding.certificates.retain(|name| self.needs_binding(name));
             }
             _without_credentials => {}
         }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{KeyHash, SharedMap, TenantName, WallMs};
+use base::{KeyHash, SharedMap, Since, TenantName, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
 
@@ -32,12 +32,14 @@ pub struct ConsoleCredential {
     /// The tenants of the caller's roles or keys when it was issued; `None` with a role in the whole mesh. It replaces
     /// only credentials of the same scope.
     pub scope: Option<BTreeSet<TenantName>>,
-    /// The hash of the admin token or API key that the principal showed. The credential ends with that secret.
+    /// The hash of the admin token, API key or session that the principal showed. The credential ends with that secret.
     pub source: Option<KeyHash>,
     /// A link authenticates no request; it can only be redeemed.
     pub is_link: bool,
     /// The end of its validity.
     pub expires: WallMs,
+    /// The expiry of the certificate or access token that made a link, which its session cannot outlast.
+    pub source_expires: Since<5, Option<WallMs>>,
 }
 
 impl ConsoleCredential {
@@ -70,7 +72,7 @@ impl Principal {
     pub fn quota_holder(&self) -> &Self {
         match self {
             Self::Token(token) => &token.creator,
-            Self::Certificate(_) | Self::User { .. } | Self::Key(_) => self,
+            _other => self,
         }
     }
 }
@@ -133,11 +135,32 @@ impl ConsoleSessions {
             ConsoleCommand::Redeem { link, session, expires } => {
                 if let Some(found) = self.get(link, now).filter(|found| found.is_link).cloned() {
                     self.0.remove(link);
-                    self.add(now, *session, ConsoleCredential { is_link: false, expires: *expires, ..found });
+                    let expires = found.source_expires.map_or(*expires, |end| end.min(*expires));
+                    self.add(now, *session, ConsoleCredential { is_link: false, expires, ..found });
                 }
             }
             ConsoleCommand::Remove(hash) => {
                 self.0.remove(hash);
+            }
+        }
+    }
+
+    pub(crate) fn principals(&self) -> impl Iterator<Item = &Principal> {
+        self.0.values().map(|credential| &credential.principal)
+    }
+
+    /// Ends the links and sessions of the principals that `has_ended` selects.
+    pub(crate) fn end_of(&mut self, has_ended: impl Fn(&Principal) -> bool) {
+        self.0.retain(|_hash, credential| !has_ended(&credential.principal));
+    }
+
+    /// Gives each credential the principal that `replacement` returns for it.
+    pub(crate) fn replace_holders(&mut self, replacement: impl Fn(&ConsoleCredential) -> Option<Principal>) {
+        for (hash, known) in self.0.clone().iter() {
+            if let Some(new) = replacement(known).filter(|new| *new != known.principal)
+                && let Some(credential) = self.0.get_mut(hash)
+            {
+                credential.principal = new;
             }
         }
     }
@@ -202,7 +225,14 @@ mod tests {
 
     /// A credential that expires `number` ms after 1,000 ms.
     fn credential(number: u64, principal: Principal, is_link: bool) -> ConsoleCredential {
-        ConsoleCredential { principal, scope: None, source: None, is_link, expires: at(1_000 + number) }
+        ConsoleCredential {
+            principal,
+            scope: None,
+            source: None,
+            is_link,
+            expires: at(1_000 + number),
+            source_expires: None.into(),
+        }
     }
 
     fn add(number: u64, principal: Principal, is_link: bool) -> ConsoleCommand {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::{KeyHash, SharedMap, WallMs};
 use serde::{Deserialize, Serialize};
 
-use super::TokenIdentity;
+use super::{Principal, TokenIdentity};
 
 /// Maximum number of tokens in the mesh.
 const MAX_TOKENS: usize = 4_096;
@@ -97,6 +97,21 @@ impl AdminTokens {
         Ok(())
     }
 
+    /// Gives each token the creator that `replacement` returns for it.
+    pub(crate) fn replace_creators(
+        &mut self,
+        replacement: impl Fn(&KeyHash, &TokenIdentity) -> Option<Principal>,
+    ) {
+        for (hash, known) in self.0.clone().iter() {
+            if let Some(creator) =
+                replacement(hash, &known.identity).filter(|new| *new != known.identity.creator)
+                && let Some(token) = self.0.get_mut(hash)
+            {
+                token.identity.creator = creator;
+            }
+        }
+    }
+
     /// Revokes every valid token.
     pub(crate) fn revoke_all(&mut self, now: WallMs) {
         let valid: Vec<KeyHash> =
@@ -141,7 +156,6 @@ impl AdminTokens {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::Principal;
 
     const fn at(ms: u64) -> WallMs {
         WallMs::from_millis(ms)

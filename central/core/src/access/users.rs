@@ -9,6 +9,7 @@ use wire::catalog::Catalog;
 use wire::catalog::issuer::SignIn;
 
 use super::Principal;
+use super::sources::MAX_GROUPS;
 use crate::keys::personal::all_terms;
 
 /// The claims that may have a user's readable name, in order of preference.
@@ -99,6 +100,52 @@ impl Principal {
                     .then(|| Box::new(UserProfile::new(token, sign_in, catalog))),
             ),
         })
+    }
+
+    /// The user with this issuer and subject, of whom nothing else is known.
+    pub(crate) fn bare_user((issuer, subject): (&str, &str)) -> Option<Self> {
+        let issuer = issuer.parse().ok()?;
+        Some(Self::User { issuer, subject: subject.to_owned(), groups: Vec::new(), profile: None.into() })
+    }
+
+    /// The user as central remembers it: without a warning, and with at most [`MAX_GROUPS`], the bound ones first.
+    #[must_use]
+    pub fn remembered(mut self, catalog: &Catalog) -> Self {
+        if let Self::User { groups, profile, .. } = &mut self {
+            groups.sort_unstable();
+            if groups.len() > MAX_GROUPS {
+                let bound = Self::bound_groups(catalog);
+                groups.sort_by_key(|group| !bound.contains(group));
+                groups.truncate(MAX_GROUPS);
+            }
+            profile.iter_mut().for_each(|profile| profile.warning = None);
+        }
+        self
+    }
+
+    /// Completes the user of `token` with the groups and claims of `earlier` about which the token says nothing.
+    #[must_use]
+    pub fn completed(mut self, token: &VerifiedToken<'_>, earlier: &Self) -> Self {
+        let is_absent = |claim: &str| token.claims.get(claim).is_none();
+        if let (Self::User { groups, profile, .. }, Self::User { groups: known, .. }) = (&mut self, earlier) {
+            if token.issuer.sign_in.as_ref().is_some_and(|sign_in| is_absent(&sign_in.groups_claim)) {
+                groups.clone_from(known);
+            }
+            if let Some((profile, known)) = profile.as_deref_mut().zip(earlier.profile()) {
+                profile
+                    .claims
+                    .extend(known.claims.iter().filter(|(claim, _value)| is_absent(claim)).cloned());
+                profile.email = profile.email.take().or_else(|| known.email.clone());
+                profile.name = known.name.clone().or_else(|| profile.name.take());
+            }
+        }
+        self
+    }
+
+    /// The email address of a user. It may be unverified.
+    #[must_use]
+    pub fn email(&self) -> Option<&str> {
+        self.profile()?.email.as_deref()
     }
 
     /// The profile of a user.

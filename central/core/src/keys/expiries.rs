@@ -41,10 +41,9 @@ pub(crate) fn expiring(key: &Key, at: WallMs) -> Option<Key> {
         key.edit_lifecycle(|lifecycle| {
             lifecycle.expires = Some(at);
             // A later extension must not bring the replaced secret back.
-            lifecycle.previous = lifecycle.previous.map(|mut previous| {
-                previous.until = previous.until.min(at);
-                previous
-            });
+            for replaced in lifecycle.previous.iter_mut().chain(&mut lifecycle.earlier.0) {
+                replaced.until = replaced.until.min(at);
+            }
         });
         key
     })

@@ -90,15 +90,22 @@ pub fn mint(
     Ok(changes)
 }
 
-/// The key with a new secret. The replaced one never outlives the expiry that it had, and an earlier one ends at once.
+/// The key with a new secret. The replaced one never outlives the expiry that it had. Earlier ones keep their overlaps,
+/// unless this rotation has none.
 #[must_use]
 pub fn rotate(key: &Key, secret: &NewSecret, rotation: Rotation) -> Key {
     let end = rotation.at.plus(rotation.overlap);
     let until = key.expires().map_or(end, |expires| expires.min(end));
+    let earlier = key.replaced().map(|one| PreviousSecret {
+        until: key.expires().map_or(one.until, |end| end.min(one.until)),
+        ..one
+    });
+    let earlier = earlier.filter(|one| until > rotation.at && one.until > rotation.at);
     let mut rotated = Key { hash: secret.hash, ..key.clone() };
     rotated.edit_lifecycle(|lifecycle| {
         lifecycle.expires = rotation.expires.or(lifecycle.expires);
         lifecycle.previous = (until > rotation.at).then_some(PreviousSecret { hash: key.hash, until });
+        lifecycle.earlier.0 = earlier.collect();
         lifecycle.issue = Some(issue(secret, rotation.at, rotation.request));
     });
     rotated

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, TenantName, UserHash, WallMs};
+use base::{Name, SharedMap, TenantName, UserHash, WallMs};
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 use wire::catalog::{
@@ -14,6 +14,7 @@ use wire::catalog::{
 };
 
 use super::{KeyDefinition, NewSecret};
+use crate::access::sources::MAX_GROUPS;
 use crate::access::{Denial, Principal, has_room};
 use crate::catalog::IndexedCatalog;
 
@@ -109,12 +110,20 @@ impl Principal {
     }
 
     fn belongs(&self, terms: &PersonalKeys) -> bool {
-        let Self::User { issuer, subject, groups, .. } = self else { return false };
-        let email = self.profile().and_then(|profile| profile.email.as_deref());
-        let is_listed = terms.everyone
+        let Self::User { issuer, subject, .. } = self else { return false };
+        terms.issuer == *issuer
+            && self.is_listed(terms)
+            && !terms.paused
+            && !terms.has_removed(subject, self.email())
+    }
+
+    /// Whether the terms name the user, as one of everyone, by a group or by claims.
+    #[must_use]
+    pub fn is_listed(&self, terms: &PersonalKeys) -> bool {
+        let Self::User { groups, .. } = self else { return false };
+        terms.everyone
             || terms.groups.iter().any(|group| groups.contains(group))
-            || self.profile().is_some_and(|profile| profile.matches(&terms.claims));
-        terms.issuer == *issuer && is_listed && !terms.paused && !terms.has_removed(subject, email)
+            || self.profile().is_some_and(|profile| profile.matches(&terms.claims))
     }
 
     /// The principal as the holder of keys that are renewed at `now`; `None` unless it belongs to `tenant`.
@@ -143,6 +152,65 @@ pub fn renew(catalog: &Catalog, user: &Principal, now: WallMs) -> Vec<Change> {
         Some(Change::Put(CatalogObject::Key(key)))
     };
     keys.into_iter().filter(|key| !has_ended(key, now)).filter_map(renewed).collect()
+}
+
+/// The tenants whose terms differ between two configurations.
+pub(crate) fn changed_terms<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iterator<Item = &'a TenantName> {
+    let apps = old.apps.diff(&new.apps).map(|app| &app.key.0);
+    apps.filter(|tenant| old.personal_keys(tenant) != new.personal_keys(tenant))
+}
+
+/// Ends the keys whose holders no longer belong, and returns their number. A holder's groups count if the terms are
+/// narrower than in `old`, or the holder has just `signed_in`.
+///
+/// Where the last sign-in cannot tell, because central keeps only the claims that were listed then, the key lapses
+/// instead, and the next sign-in decides.
+pub(crate) fn end_orphans(
+    next: &mut Catalog,
+    old: &Catalog,
+    users: &SharedMap<UserHash, Principal>,
+    signed_in: Option<UserHash>,
+) -> usize {
+    let current = next.clone();
+    let prefix = format!("{NAME_PREFIX}{}", signed_in.map(|user| user.to_string()).unwrap_or_default());
+    let later = current.keys.iter_from(prefix.as_str()).map(|(_name, key)| key);
+    let mut ended = 0;
+    for key in later.take_while(|key| key.name.as_str().starts_with(&prefix)).filter(|key| !key.revoked) {
+        let Some(person) = key.person() else { continue };
+        let known = users.get(&person.user);
+        let has_left = current.personal_keys(&key.tenant).filter(|terms| {
+            let is_narrower = old.personal_keys(&key.tenant).is_some_and(|old| !includes(terms, old));
+            (is_narrower || signed_in.is_some()) && !known.is_some_and(|user| user.is_listed(terms))
+        });
+        let has_all_groups =
+            matches!(known, Some(Principal::User { groups, .. }) if groups.len() < MAX_GROUPS);
+        let mut key = key.clone();
+        if current.excludes_holder(&key)
+            || has_left.is_some_and(|terms| terms.claims.is_empty() && has_all_groups)
+        {
+            key.revoked = true;
+        } else if has_left.is_some() && person.lapses != WallMs::default() {
+            // Not the present, because edges judge a lapse by their own clocks.
+            let lapsed = Person { lapses: WallMs::default(), ..person.clone() };
+            key.edit_lifecycle(|lifecycle| lifecycle.person.0 = Some(Arc::new(lapsed)));
+        } else {
+            continue;
+        }
+        next.keys.insert(key.name.clone(), key);
+        ended += 1;
+    }
+    ended
+}
+
+/// Whether `wide` lists everyone whom `narrow` lists.
+fn includes(wide: &PersonalKeys, narrow: &PersonalKeys) -> bool {
+    let has_values = |(claim, values): (&String, &Vec<String>)| {
+        narrow.claims.get(claim).is_some_and(|own| own.iter().all(|value| values.contains(value)))
+    };
+    let has_claims =
+        narrow.claims.is_empty() || (!wide.claims.is_empty() && wide.claims.iter().all(has_values));
+    wide.everyone
+        || (!narrow.everyone && has_claims && narrow.groups.iter().all(|one| wide.groups.contains(one)))
 }
 
 /// Makes the keys of each tenant whose lifetime `next` shortens lapse within that lifetime from `now`.

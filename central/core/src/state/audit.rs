@@ -106,6 +106,19 @@ impl ReplicatedState {
         reply
     }
 
+    /// Appends the records of a change that no command names, which was applied to the configuration `old`.
+    pub(super) fn record_own_change(
+        &mut self,
+        now: ApplyTime,
+        (action, note): (&'static str, &str),
+        old: &Catalog,
+        records: &mut Vec<AuditEntry>,
+    ) {
+        let subject =
+            AuditSubject { action, note: note.to_owned(), is_change: true, ..AuditSubject::default() };
+        self.record_change(now, (None, subject), old, records);
+    }
+
     /// Appends the record of a restore, which no log entry holds.
     pub(super) fn record_restore(&mut self, revision: Revision, at: WallMs, note: &str) -> AuditEntry {
         let event = AuditEvent::new(AuditCategory::Change, AuditActor::system("restore"), "", "mesh.restore");

@@ -68,6 +68,7 @@ impl ReplicatedState {
         let next = self.candidate(next);
         let mut faults = self.validate(&next.catalog, &change.credentials);
         faults.extend(broken.iter().map(ToString::to_string));
+        faults.extend(self.wider_token_errors(&next.catalog, now.at));
         if !faults.is_empty() {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
         }

@@ -44,6 +44,7 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         let changed = match command {
+            IdentityCommand::Source(command) => return self.change_sources(now, command, effects),
             IdentityCommand::SetIssuer(issuer) => {
                 self.identities.issuer.clone_from(issuer);
                 Ok(true)

@@ -98,10 +98,12 @@ impl ReplicatedState {
         }
     }
 
-    /// Ends an entry that changed keys: merges its changes of configuration, because an edge takes one per stamp.
+    /// Ends an entry that changed keys or began several epochs: merges its changes of configuration, because an edge takes one per stamp.
     pub(super) fn merge_published(&mut self, effects: &mut Vec<StateEffect>) {
         let is_of_keys = |effect: &StateEffect| matches!(effect, StateEffect::Published { from, epoch, .. } if from == epoch);
-        if !effects.iter().any(is_of_keys) {
+        let published = effects.iter().filter(|effect| matches!(effect, StateEffect::Published { .. }));
+        let has_several = self.supports(Feature::CredentialSources) && published.count() > 1;
+        if !has_several && !effects.iter().any(is_of_keys) {
             return;
         }
         let mut merged_at: Option<usize> = None;

@@ -1,15 +1,21 @@
-//! Applies the joins of machines. A machine is known by its token and its key, so a repeated request finds the first one's
+//! Applies the joins and departures of machines. A machine is known by its token and its key, so a repeated request finds the first one's
 //! result. Neither a machine's name nor a member id is assigned twice.
 
-use base::{Name, NodeId, RegionName, Role, WallMs};
+use base::{Name, NodeId, Only, RegionName, Role, WallMs};
 use wire::identity::{machine_of_node, node_of_machine};
 
-use super::ReplicatedState;
 use super::identities::issue_time;
+use super::{ApplyTime, ReplicatedState};
+use crate::collect::CollectOrdered as _;
 use crate::identities::{
-    IdentityRejection, JoinRecord, JoiningMember, MAX_MEMBERS, MachineIdentity, MachineJoin,
+    IdentityCommand, IdentityRejection, JoinRecord, JoiningMember, MAX_MEMBERS, MachineIdentity, MachineJoin,
     MachineRejection, NameRecord, TokenRecord,
 };
+use crate::removal::Removal;
+use crate::{Command, StateEffect};
+
+/// The name of the machine that began the mesh.
+pub(super) const FIRST_MACHINE: &str = "serve";
 
 /// The roles of a member's certificates.
 const ROLES: [Role; 3] = [Role::Central, Role::Edge, Role::Operator];
@@ -107,6 +113,73 @@ impl ReplicatedState {
         }
     }
 
+    /// Whether `machine` has an operator's certificate, and a central node that is a member or is joining.
+    pub(super) fn has_machine(&self, machine: &Name) -> bool {
+        let Some(central) = node_of_machine(machine, Role::Central) else { return false };
+        let is_joining = self.identities.machines.joining.values().any(|joining| joining.name == central);
+        self.is_machine(machine) && (is_joining || self.is_member(&central))
+    }
+
+    /// Whether a machine has or had this name. A separate node can be named like the node of a machine.
+    fn is_machine(&self, name: &Name) -> bool {
+        let is_numbered = |(region, last): (&RegionName, &u32)| {
+            let number = name.as_str().strip_prefix(region.as_str()).and_then(|rest| rest.strip_prefix('-'));
+            number.and_then(|number| number.parse::<u32>().ok()).is_some_and(|number| number <= *last)
+        };
+        let has_joined = |(_role, node): (Role, Name)| {
+            self.identities.names.get(&node).is_some_and(|record| record.joined.is_some())
+        };
+        name.as_str() == FIRST_MACHINE
+            || (self.identities.machines.last_numbers.iter().any(is_numbered)
+                && nodes_of(name).any(has_joined))
+    }
+
+    /// Removes the rest of each machine of which `command` has taken one node away. An edge that deregisters by itself
+    /// is not `is_requested`, and may return.
+    pub(super) fn retire_machines(
+        &mut self,
+        now: ApplyTime,
+        command: &Command,
+        is_requested: bool,
+        effects: &mut Vec<StateEffect>,
+    ) {
+        let mut machines: Vec<Name> = match command {
+            Command::SetMembers(_) => {
+                self.sources.machines.iter().filter(|machine| !self.has_machine(machine)).cloned().collect()
+            }
+            Command::Identity(Only(IdentityCommand::Revoke { role, name })) if *role != Role::Operator => {
+                Vec::from_iter(machine_of_node(name, *role))
+            }
+            Command::Identity(Only(
+                IdentityCommand::Deregister { edge, .. } | IdentityCommand::Release(edge),
+            )) if is_requested && !self.registry.edges.contains_key(edge) => {
+                Vec::from_iter(machine_of_node(edge, Role::Edge))
+            }
+            _other => return,
+        };
+        machines.retain(|machine| self.is_machine(machine));
+        for machine in machines {
+            let nodes = self.machine_nodes(&machine);
+            let is_leaving = self.registry.removals.values().any(|other| !other.nodes.is_disjoint(&nodes));
+            let is_own = |name: &Name| nodes.contains(&(Role::Central, name.clone()));
+            if is_leaving || self.registry.members.values().all(|member| is_own(&member.name)) {
+                continue;
+            }
+            // The leader's next steps may have to wait for a majority, or for the edge's last calls.
+            let operator = node_of_machine(&machine, Role::Operator);
+            if operator.is_some_and(|name| {
+                self.sources.machines.contains(&machine) && self.end_operator(now.at, &name)
+            }) {
+                self.nodes_changed(now, effects);
+            }
+            let edges = nodes.iter().filter(|(role, _name)| *role == Role::Edge).map(|(_role, name)| name);
+            let running = edges.filter(|name| self.registry.edges.get(*name).is_some_and(|edge| !edge.left));
+            let running_edges = running.cloned().collect_set();
+            let removal = Removal { nodes, running_edges, region: None, drained_at: now.at };
+            self.registry.removals.insert(format!("machine {machine}"), removal);
+        }
+    }
+
     fn find_machine(&self, token: &TokenRecord, join: &MachineJoin) -> Option<MachineIdentity> {
         let role = token.terms.role;
         self.identities.names.iter().filter(|(_node, record)| record.role == role).find_map(
@@ -137,6 +210,7 @@ impl ReplicatedState {
             self.is_member(&node)
                 || self.registry.edges.contains_key(&node)
                 || self.identities.names.contains_key(&node)
+                || self.sources.operators.contains_key(&node)
                 || self.identities.revoked.contains_key(&(role, node))
         };
         let last = self.identities.machines.last_numbers.get(region).copied().unwrap_or(0);

@@ -34,6 +34,12 @@ impl ReplicatedState {
         // Former members must not rejoin under their IDs.
         self.registry.joined.extend(self.registry.members.keys().chain([&member.0]));
         let now = ApplyTime { at, clock: self.clock(), stamp };
+        let own = member.1.name.clone();
+        let others = self.registry.members.values().map(|node| node.name.clone()).filter(|name| *name != own);
+        if keeps_tokens {
+            let others: Vec<Name> = others.collect();
+            self.inherit(now, &others, &crate::access::Principal::Member(base::Only(own)), &mut Vec::new());
+        }
         self.set_members(now, &BTreeMap::from([member]), &mut Vec::new());
         self.record_restore(revision, at, &note)
     }
@@ -163,6 +169,10 @@ impl ReplicatedState {
         let mut next = Catalog { epoch, ..Catalog::clone(&self.catalog) };
         // A sign-out may be among the lost entries.
         self.console_sessions.0 = crate::access::ConsoleSessions::default();
+        if self.supports(Feature::CredentialSources) {
+            // No command follows a restore, whose new membership ends machines.
+            self.sources.next_check = Some(WallMs::default());
+        }
         if !keeps_tokens {
             self.identities.tokens.clear();
             self.admin_tokens.0.revoke_all(at);

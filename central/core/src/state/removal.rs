@@ -56,7 +56,9 @@ impl ReplicatedState {
 
     /// Lets revoked nodes return with certificates that are issued after `at`.
     pub fn readmit(&mut self, at: WallMs, nodes: &[(Role, Name)]) {
-        for node in nodes {
+        // Below level 5, the tokens of a revoked operator would return with the name.
+        let has_sources = self.supports(base::Feature::CredentialSources);
+        for node in nodes.iter().filter(|(role, _name)| has_sources || *role != Role::Operator) {
             if let Some(revoked) =
                 self.identities.revoked.get_mut(node).filter(|one| one.readmitted.is_none())
             {
@@ -137,6 +139,10 @@ impl ReplicatedState {
             .extend(self.registry.members.keys().filter(|id| !survivors.members.contains_key(id)));
         self.set_members(now, &survivors.members, effects);
         self.forget_nodes(now, &survivors.lost, effects);
+        if let Some(heir) = &*survivors.heir {
+            let lost: Vec<Name> = survivors.lost.iter().map(|(_role, name)| name.clone()).collect();
+            self.inherit(now, &lost, heir, effects);
+        }
     }
 
     /// Revokes nodes that are no members, unlists them, and reserves their credit. A full list of names or of revocations

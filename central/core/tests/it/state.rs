@@ -19,6 +19,7 @@ mod maintained;
 mod placed_models;
 mod recovery;
 mod registration;
+mod sources;
 mod tenant_epochs;
 
 use std::net::SocketAddr;

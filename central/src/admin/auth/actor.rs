@@ -8,12 +8,15 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use base::{Name, WallMs};
+use base::{Name, Only, Role, WallMs};
 use central_core::ReplicatedState;
+use central_core::access::sources::SourceCommand;
 use central_core::access::{Grants, Permission, Principal, Reach};
 use central_core::audit::{AuditActor, AuditEvent};
 use http_body_util::Limited;
+use mesh::NodeIdentity;
 use wire::catalog::Catalog;
+use wire::identity::machine_of_node;
 
 use crate::admin::AdminState;
 use crate::admin::http::error::AdminError;
@@ -53,11 +56,15 @@ impl Actor {
         if self.grants.allows(permission) {
             return Ok(());
         }
-        Err(AdminError::forbidden(format!(
-            "{} lacks the permission {}; `portolan auth status` lists its roles",
-            self.name,
-            permission.as_str()
-        )))
+        let name = &self.name;
+        let advice = if self.principal.certificate().is_some() && self.grants == Grants::default() {
+            format!(
+                "it has no role binding, which an admin adds with `portolan auth roles create NAME --role ROLE --certificate {name}`"
+            )
+        } else {
+            "`portolan auth status` lists its roles".to_owned()
+        };
+        Err(AdminError::forbidden(format!("{name} lacks the permission {}; {advice}", permission.as_str())))
     }
 }
 
@@ -66,14 +73,46 @@ impl Actor {
 pub(crate) fn authenticate(
     router: Router,
     admin: Arc<AdminState>,
-    (certificate, issued): (Name, WallMs),
+    (certificate, issued): (NodeIdentity, WallMs),
     address: SocketAddr,
 ) -> Router {
     router.layer(middleware::from_fn(move |mut request: Request, next: Next| {
         request.extensions_mut().insert(CertificateIssued(issued));
         let admin = Arc::clone(&admin);
-        let principal = Principal::Certificate(certificate.clone());
+        let name = certificate.node.clone();
+        let principal = if certificate.role == Role::Central {
+            Principal::Member(Only(name))
+        } else {
+            Principal::Certificate(name)
+        };
         async move { run_as(&admin, principal, address, request, next).await }
+    }))
+}
+
+/// The holder of an operator's certificate. At its own machine, that of a machine is an admin whatever the bindings say.
+async fn operator(admin: &AdminState, name: &Name, issued: WallMs) -> Result<Principal, AdminError> {
+    let own = admin.overview.links.endpoint().identity().node;
+    let has_role = |state: &ReplicatedState| {
+        Grants::of(&state.certificate_holder(name), state.catalog()) != Grants::default()
+    };
+    // This node may not have applied the certificate's binding or its machine's join yet.
+    if !admin.consensus.read(has_role) && admin.overview.sessions.has_quorum() {
+        admin.catch_up().await;
+    }
+    if admin.consensus.read(|state| state.awaits_operator(name, issued)) {
+        Box::pin(admin.change_sources(SourceCommand::Admit(name.clone(), issued))).await?;
+    }
+    Ok(admin.consensus.read(|state| {
+        let holder = state.certificate_holder(name);
+        let machine =
+            machine_of_node(name, Role::Operator).filter(|one| state.sources().machines.contains(one));
+        let is_owner =
+            machine.is_some() && machine == machine_of_node(&own, Role::Central) && !state.is_barred(&holder);
+        if is_owner && !Grants::of(&holder, state.catalog()).is_mesh_admin() {
+            Principal::Member(Only(own))
+        } else {
+            holder
+        }
     }))
 }
 
@@ -101,6 +140,12 @@ pub(crate) async fn run_as(
         admin.consensus.read_index().await?;
     }
     let issued = request.extensions().get::<CertificateIssued>().copied();
+    let principal = match (&principal, issued) {
+        (Principal::Certificate(name), Some(CertificateIssued(issued))) => {
+            operator(admin, name, issued).await?
+        }
+        _other => principal,
+    };
     refuse_barred(admin, &principal)?;
     refuse_lost_binding(admin, &principal, issued, address)?;
     let actor = Actor::new(principal, address, &admin.consensus.read(ReplicatedState::shared_catalog));
@@ -112,7 +157,11 @@ pub(crate) async fn run_as(
     if is_read {
         refuse_barred(admin, &actor.principal)?;
         refuse_lost_binding(admin, &actor.principal, issued, address)?;
-        let now = actor.grants_in(&admin.consensus.read(ReplicatedState::shared_catalog));
+        let present = match (actor.principal.certificate(), issued) {
+            (Some(name), Some(CertificateIssued(issued))) => operator(admin, name, issued).await?,
+            _other => actor.principal.clone(),
+        };
+        let now = Grants::of(&present, &admin.consensus.read(ReplicatedState::shared_catalog));
         if !actor.grants.iter().all(|grant| now.covers(grant)) {
             return Err(AdminError::unavailable("the caller's roles changed during the request; try again"));
         }
@@ -120,7 +169,7 @@ pub(crate) async fn run_as(
     Ok(response)
 }
 
-/// Refuses a certificate that would be an admin only because a restore may have lost its role binding.
+/// Refuses a certificate that would be an admin only because a restore below level 5 may have lost its role binding.
 fn refuse_lost_binding(
     admin: &AdminState,
     principal: &Principal,
@@ -130,7 +179,7 @@ fn refuse_lost_binding(
     let (Principal::Certificate(name), Some(CertificateIssued(issued))) = (principal, issued) else {
         return Ok(());
     };
-    if !admin.consensus.read(|state| state.may_have_lost_binding(name, issued)) {
+    if admin.tracks_sources() || !admin.consensus.read(|state| state.may_have_lost_binding(name, issued)) {
         return Ok(());
     }
     let why =
@@ -144,7 +193,10 @@ fn refuse_lost_binding(
 fn refuse_barred(admin: &AdminState, principal: &Principal) -> Result<(), AdminError> {
     match principal {
         _any if !admin.consensus.read(|state| state.is_barred(principal)) => Ok(()),
-        Principal::Certificate(name) => {
+        Principal::Member(Only(name)) => {
+            Err(AdminError::forbidden(format!("{name} is no member of central")))
+        }
+        Principal::Certificate(name) | Principal::BoundCertificate(Only(name)) => {
             Err(AdminError::revoked(&format!("the certificate of {name} is revoked")))
         }
         Principal::User { .. } | Principal::Token(_) | Principal::Key(_) => {

@@ -247,21 +247,35 @@ impl AdminState {
         if !is_read && !self.overview.sessions.has_quorum() && !self.catch_up().await {
             return Err(BearerError::NoQuorum);
         }
-        let mut catalog = self.consensus.read(ReplicatedState::shared_catalog);
-        let mut verified = self.verify_user(credential, &catalog);
+        let known = self.consensus.read(ReplicatedState::shared_catalog);
+        let mut catalog = &known;
+        let refreshed;
+        let mut verified = self.verify_access_token(credential, catalog);
         if let Some(name) = verified.as_ref().err().and_then(TokenError::issuer_to_refresh).cloned() {
-            self.refresh_keys(&name, &catalog).await;
-            catalog = self.consensus.read(ReplicatedState::shared_catalog);
-            verified = self.verify_user(credential, &catalog);
+            self.refresh_keys(&name, catalog).await;
+            refreshed = self.consensus.read(ReplicatedState::shared_catalog);
+            catalog = &refreshed;
+            verified = self.verify_access_token(credential, catalog);
         }
-        verified.map_err(|error| user_refusal(credential, &catalog, self.consensus.wall(), &error))
+        let refusal = |error: TokenError| user_refusal(credential, catalog, self.consensus.wall(), &error);
+        let token = verified.map_err(refusal)?;
+        let user = Principal::of_token(&token, catalog, self.consensus.read(ReplicatedState::level));
+        let user = user.ok_or_else(|| refusal(TokenError::Issuer))?;
+        if self.overview.sessions.has_quorum()
+            && self.record_sign_in(&user, Some(&token)).await.is_err()
+            && !is_read
+        {
+            return Err(BearerError::NoQuorum);
+        }
+        Ok(user)
     }
 
-    fn verify_user(&self, credential: &[u8], catalog: &Catalog) -> Result<Principal, TokenError> {
-        let token =
-            jwt::verify(credential, catalog.issuers.values(), Purpose::SignIn, self.consensus.wall())?;
-        Principal::of_token(&token, catalog, self.consensus.read(ReplicatedState::level))
-            .ok_or(TokenError::Issuer)
+    pub(crate) fn verify_access_token<'a>(
+        &self,
+        credential: &[u8],
+        catalog: &'a Catalog,
+    ) -> Result<jwt::VerifiedToken<'a>, TokenError> {
+        jwt::verify(credential, catalog.issuers.values(), Purpose::SignIn, self.consensus.wall())
     }
 
     /// Asks for an issuer's keys, and waits briefly for newer ones than those in `known`.

@@ -129,7 +129,14 @@ impl AdminState {
         let expires = self.consensus.wall().plus(Duration::from_secs(expires_in_s));
         let scope =
             ConsoleCredential::scope_of(&principal, &self.consensus.read(ReplicatedState::shared_catalog));
-        let session = ConsoleCredential { principal, scope, source: None, is_link: false, expires };
+        let session = ConsoleCredential {
+            principal,
+            scope,
+            source: None,
+            is_link: false,
+            expires,
+            source_expires: None.into(),
+        };
         let token = format!("{SESSION_PREFIX}{}", new_secret(&self.host).0);
         self.change_sessions(ConsoleCommand::Add(mesh::join::hash(token.as_bytes()), Box::new(session)))
             .await?;

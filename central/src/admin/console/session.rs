@@ -46,9 +46,17 @@ pub(super) async fn authenticate(
     let hash = browser.session.ok_or_else(signed_out)?;
     let is_read = actor::is_read(&request);
     let principal = admin.find_session(&hash, is_read).await?.ok_or_else(signed_out)?.principal;
-    if !browser.slot.promote_caller(&principal, &admin.consensus.read(ReplicatedState::shared_catalog)) {
+    let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+    if let Principal::Key(name) = &principal
+        && let Some(key) = catalog.keys.get(name)
+        && !super::sign_in::allows_address(&catalog, key, browser.peer.ip().to_canonical())
+    {
+        return Err(AdminError::signed_out("this API key is not allowed from your address"));
+    }
+    if !browser.slot.promote_caller(&principal, &catalog) {
         return Err(AdminError::unavailable("the caller has too many connections to this node"));
     }
+    drop(catalog);
     let response = actor::run_as(&admin, principal, browser.peer, request, next).await.into_response();
     // A node that was behind may have learnt of the session's end while it served the read.
     if is_read && admin.known_session(&hash).is_none() {

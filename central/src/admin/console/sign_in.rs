@@ -12,6 +12,7 @@ use central_core::access::{ConsoleCommand, ConsoleCredential, Permission, Princi
 use central_core::audit::{AuditActor, AuditEvent};
 use central_core::{Command, CommandReply, ReplicatedState};
 use data_encoding::HEXLOWER;
+use http::HeaderMap;
 use http::header::SET_COOKIE;
 use runtime::Host;
 use wire::catalog::{Catalog, Key};
@@ -19,11 +20,12 @@ use wire::catalog::{Catalog, Key};
 use super::{Browser, SESSION_COOKIE, SESSION_PATH, SIGN_IN_PATH, SIGN_INS_PER_S};
 use crate::admin::audit::audit_actor;
 use crate::admin::auth::actor::Actor;
-use crate::admin::auth::bearer::STRANGER_DELAY;
+use crate::admin::auth::bearer::{self, STRANGER_DELAY};
 use crate::admin::http::connections::network;
 use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::{JsonBody, OptionalJsonBody};
 use crate::admin::http::routes::Routes;
+use crate::admin::operators::ClientCertificate;
 use crate::admin::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 
@@ -67,6 +69,8 @@ async fn create_link(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     browser: Option<Extension<Browser>>,
+    certificate: Option<Extension<ClientCertificate>>,
+    headers: HeaderMap,
     OptionalJsonBody(request): OptionalJsonBody<api::ConsoleLinkRequest>,
 ) -> ApiResult<api::ConsoleLink> {
     if browser.is_some_and(|browser| browser.session.is_some()) {
@@ -88,12 +92,29 @@ async fn create_link(
     }
     let catalog = admin.current().await?;
     let now = admin.consensus.wall();
+    let bearer = bearer::credential(&headers).filter(|_bearer| certificate.is_none());
     let source = admin.consensus.read(|state| token_hash(state, &by.principal, now));
+    let source = source.or_else(|| bearer::session_hash(bearer?));
+    let source_expires = match certificate {
+        Some(Extension(ClientCertificate(der))) => mesh::pki::describe(&der).ok().map(|info| info.expires),
+        None => bearer
+            .and_then(|token| admin.verify_access_token(token, &catalog).ok())
+            .map(|token| token.expires),
+    };
+    let source_expires = source_expires.filter(|_end| admin.tracks_sources());
     let principal = by.principal.with_bound_groups(&catalog);
     let expires = now.plus(Duration::from_secs(seconds));
+    let expires = source_expires.map_or(expires, |end| end.min(expires));
     let (code, hash) = new_secret(&admin.host);
     let scope = ConsoleCredential::scope_of(&principal, &catalog);
-    let link = ConsoleCredential { principal, scope, source, is_link: true, expires };
+    let link = ConsoleCredential {
+        principal,
+        scope,
+        source,
+        is_link: true,
+        expires,
+        source_expires: source_expires.into(),
+    };
     admin.change_sessions(ConsoleCommand::Add(hash, Box::new(link))).await?;
     let url = admin.console.site.as_ref().map(|site| format!("{}#code={code}", site.url));
     Ok(Json(api::ConsoleLink { url, code, expires }))
@@ -234,7 +255,14 @@ impl AdminState {
         let add = |hash, expires| {
             ConsoleCommand::Add(
                 hash,
-                Box::new(ConsoleCredential { principal, scope, source, is_link: false, expires }),
+                Box::new(ConsoleCredential {
+                    principal,
+                    scope,
+                    source,
+                    is_link: false,
+                    expires,
+                    source_expires: None.into(),
+                }),
             )
         };
         self.start_session(browser, add).await
@@ -258,7 +286,10 @@ impl AdminState {
         );
         self.audit.record(AuditEvent::sign_in(audit_actor(&actor), Ok(())).with_target("console"));
         let cookie = browser.site.set_cookie(SESSION_COOKIE, &secret, lifetime);
-        Ok(Some(StartedSession { cookie, shown: api::ConsoleSession { name: actor.name, expires } }))
+        Ok(Some(StartedSession {
+            cookie,
+            shown: api::ConsoleSession { name: actor.name, expires: session.expires },
+        }))
     }
 
     pub(in crate::admin) async fn change_sessions(&self, command: ConsoleCommand) -> Result<(), AdminError> {
@@ -307,7 +338,7 @@ fn token_hash(state: &ReplicatedState, principal: &Principal, now: WallMs) -> Op
 }
 
 /// Whether the allow-lists of a key, its app and its tenant all admit `address`.
-fn allows_address(catalog: &Catalog, key: &Key, address: IpAddr) -> bool {
+pub(super) fn allows_address(catalog: &Catalog, key: &Key, address: IpAddr) -> bool {
     let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()));
     let of_tenant = catalog.tenants.get(&key.tenant).map(|tenant| &tenant.policy.caller);
     [key.policy.as_deref(), app.and_then(|app| app.policy.as_deref()), of_tenant].into_iter().flatten().all(

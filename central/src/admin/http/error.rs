@@ -69,7 +69,7 @@ impl AdminError {
     /// The caller's certificate is revoked.
     pub(crate) fn revoked(why: &str) -> Self {
         let message = format!(
-            "{why}; issue a certificate under another name with `portolan nodes pki issue --role operator`"
+            "{why}; have an admin issue one under another name with `portolan nodes pki operator`, or pass a central node's own directory as --credentials"
         );
         Self::new(StatusCode::FORBIDDEN, "revoked", message)
     }

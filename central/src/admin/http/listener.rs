@@ -41,7 +41,8 @@ pub(crate) async fn serve(
     credentials: &NodeCredentials,
     stop: StopToken,
 ) -> Result<(), rustls::Error> {
-    const OPERATORS: &[Role] = &[Role::Operator];
+    // Of the central nodes' certificates, only this node's own is served.
+    const OPERATORS: &[Role] = &[Role::Operator, Role::Central];
     const PROTOCOLS: &[&[u8]] = &[b"http/1.1"];
     let acceptor = |mut config: rustls::ServerConfig| {
         if let Some(certificate) = &certificate {
@@ -117,6 +118,10 @@ impl AdminServer {
         let Ok(operator) = NodeIdentity::from_certificate(&certificate) else {
             return tracing::warn!("an operator's certificate has no identity");
         };
+        if operator.role == Role::Central && operator.node != admin.overview.links.endpoint().identity().node
+        {
+            return tracing::debug!(%peer, "admin connection rejected: the certificate is another central node's");
+        }
         let directory = admin.overview.links.endpoint().directory().clone();
         let is_revoked = directory.check_certificate(&certificate).is_err();
         if !is_revoked && !slot.promote(Holder::Certificate(operator.node.to_string())) {
@@ -124,7 +129,7 @@ impl AdminServer {
         }
         let Ok(issued) = mesh::pki::describe(&certificate).map(|info| info.issued()) else { return };
         let router = router.layer(Extension(ClientCertificate(certificate.as_slice().into())));
-        let router = actor::authenticate(router, Arc::clone(&admin), (operator.node.clone(), issued), peer);
+        let router = actor::authenticate(router, Arc::clone(&admin), (operator.clone(), issued), peer);
         let router = identities::refuse_revoked(router, admin, certificate, (operator.node, peer));
         serve_http1(router, stream, self.stop.clone()).await;
     }

@@ -149,7 +149,7 @@ pub(in crate::admin) fn state(catalog: &Catalog, key: &Key, now: WallMs) -> KeyS
 
 pub(in crate::admin) fn row(catalog: &Catalog, records: &KeyRecords, key: &Key, now: WallMs) -> ApiKeyRow {
     let state = state(catalog, key, now);
-    let overlap_end = key.previous().map(|previous| previous.until);
+    let overlap_end = key.replaced().map(|previous| previous.until).max();
     let budget = keys::budget_of(catalog, &key.name).cloned().map(CatalogObject::Budget);
     ApiKeyRow {
         name: key.name.clone(),

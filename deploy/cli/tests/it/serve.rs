@@ -232,16 +232,15 @@ fn a_restore_makes_no_later_certificate_an_admin_and_revokes_those_that_it_is_to
         assert_eq!(output.status.code(), Some(2), "{output:?}");
     }
     succeeds("restore saved --data data --yes --keep-admin kept --revoke operator/stolen");
-    issue("emergency");
+    issue("later");
 
     let _gateway = site.serve("");
     for command in ["status", "apply -f binding.yaml"] {
         assert!(stderr(&run_as("ann", command)).contains("has no role binding"), "{command}");
     }
     assert!(stderr(&run_as("stolen", "status")).contains("revoked"));
-    for admin in ["kept", "emergency"] {
-        assert!(run_as(admin, "apply -f binding.yaml").status.success(), "{admin}");
-    }
+    assert!(stderr(&run_as("later", "status")).contains("has no role binding"));
+    assert!(run_as("kept", "apply -f binding.yaml").status.success());
     assert!(run_as("ann", "status").status.success());
     assert!(stderr(&run_as("ann", "apply -f binding.yaml")).contains("lacks the permission"));
 }
@@ -266,8 +265,7 @@ fn role_bindings_never_keep_a_gateway_from_starting() {
 
     site.write("config.yaml", "tenants: [{name: t}]");
     let _gateway = site.serve("");
-    until(|| site.info()["reload_error"].as_str().is_some_and(|why| why.contains("certificate filed would")));
-    assert_eq!(bindings(), both);
+    until(|| bindings() == json!([both[0]]));
 }
 
 #[test]

@@ -68,7 +68,7 @@ pub(crate) struct RestoreArgs {
     /// Revoke a certificate before the node starts, such as edge/edge-eu-2 or operator/ann; may be repeated
     #[arg(long, value_name = "ROLE/NAME", value_parser = parse_identity)]
     pub(crate) revoke: Vec<(Role, Name)>,
-    /// Keep this operator an admin although its certificate was issued after the backup; may be repeated
+    /// Make this operator an admin unless the backup has a role binding for it; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) keep_admin: Vec<Name>,
     /// Do not ask before replacing existing data

@@ -98,3 +98,20 @@ pub(crate) struct CreateAdminTokenArgs {
     #[command(flatten)]
     pub(crate) report: ReportArgs,
 }
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  portolan auth transfer --from serve-operator --dry-run\n  \
+    portolan auth transfer --from alice admin-token/ci")]
+pub(crate) struct TransferArgs {
+    /// Credentials, such as admin-token/ci or certificate/bob [default: all of that source]
+    #[arg(value_name = "CREDENTIAL")]
+    pub(crate) only: Vec<String>,
+    /// Their present source: a certificate's name, token:NAME or user:ISSUER:SUBJECT
+    #[arg(long, value_name = "SOURCE")]
+    pub(crate) from: String,
+    /// List the credentials, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}

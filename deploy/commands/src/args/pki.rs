@@ -75,7 +75,7 @@ pub(crate) enum Pki {
     },
     /// Have any member issue an operator's credentials, without the CA directory
     Operator {
-        /// Name of the operator, who is an admin unless a role binding has this name
+        /// Name of the operator, who has the roles of the bindings that list this name
         name: Name,
         /// Output directory for node.pem, node.key and ca.pem
         #[arg(long)]

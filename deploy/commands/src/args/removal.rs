@@ -16,6 +16,9 @@ pub(crate) struct RecoverArgs {
     /// Show what would be lost, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Take over the certificates and tokens that the lost machines' operators created, which otherwise end
+    #[arg(long)]
+    pub(crate) keep_credentials: bool,
     /// Configuration file of a running central node on this machine, instead of --admin
     #[arg(long, value_name = "FILE", conflicts_with_all = ["admin", "mesh"])]
     pub(crate) config: Option<PathBuf>,

@@ -1,10 +1,13 @@
-//! `portolan auth tokens`: the tokens with which automation calls the admin API.
+//! `portolan auth tokens`: the tokens with which automation calls the admin API. `portolan auth transfer` changes their owner.
 
-use central::api::{AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken};
+use central::api::{
+    AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken, CredentialTransfer,
+    TransferredCredentials,
+};
 
 use super::whoami::roles;
 use super::{print_json, with_admin};
-use crate::args::login::{AdminTokensCommand, CreateAdminTokenArgs};
+use crate::args::login::{AdminTokensCommand, CreateAdminTokenArgs, TransferArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::failure::CliResult;
@@ -36,6 +39,23 @@ pub(crate) fn run(command: &AdminTokensCommand) -> CliResult {
             })
         }
     }
+}
+
+pub(crate) fn transfer(TransferArgs { only, from, dry_run, report }: &TransferArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        let request = CredentialTransfer { from: from.clone(), only: only.clone(), dry_run: *dry_run };
+        let done: TransferredCredentials = admin.post("/v1/credentials/transfer", &request).await?;
+        if report.json {
+            return print_json(&done);
+        }
+        done.credentials.iter().for_each(out::line);
+        match (done.credentials.is_empty(), dry_run) {
+            (true, _) => out::stderr_line(format_args!("{from} is the source of no valid credential.")),
+            (false, true) => out::stderr_line("Nothing was changed."),
+            (false, false) => out::stderr_line("These now last as long as your own access."),
+        }
+        Ok(())
+    })
 }
 
 async fn create(admin: &AdminClient, options: &CreateAdminTokenArgs) -> CliResult {

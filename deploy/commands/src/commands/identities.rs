@@ -168,7 +168,12 @@ pub(crate) fn nodes(command: &NodesCommand) -> CliResult {
             show_nodes(&admin.get::<Vec<NodeRow>>("/v1/nodes").await?, report.json)
         }),
         NodesCommand::Revoke { name, role, yes, report } => {
-            confirm(&format!("Revoke all certificates of {name}?"), *yes)?;
+            confirm(
+                &format!(
+                    "Revoke all certificates of {name}, and the credentials that were created with them?"
+                ),
+                *yes,
+            )?;
             with_admin(&report.reach, |admin| async move {
                 let row: NodeRow = admin
                     .post(&format!("/v1/nodes/{name}/revoke"), &RevokeNodeRequest { role: *role })

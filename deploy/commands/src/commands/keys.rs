@@ -173,8 +173,7 @@ pub(super) fn print_issued(issued: &IssuedKey, has_chosen_id: bool, as_json: boo
     let name = &issued.name;
     if issued.secret.is_none() && !has_chosen_id {
         let message = format!("key {name} got its secret, but the response that held it was lost");
-        let hint =
-            format!("get another with `portolan keys rotate {name}`, which ends an earlier overlap at once");
+        let hint = format!("get another with `portolan keys rotate {name}`");
         return Err(CliError::new(ExitReason::Refused, message).hint(hint));
     }
     if as_json {

@@ -36,7 +36,7 @@ pub(super) async fn load_credentials(host: &Host, dir: &Path) -> Result<NodeCred
         CliError::local(error).hint(if is_expired { rotation_hint(dir) } else { CREATE_HINT.to_owned() })
     })?;
     let identity = credentials.identity();
-    if identity.role != Role::Operator {
+    if identity.role == Role::Edge {
         let message = format!(
             "{} holds the certificate of {identity}, which does not have the operator role",
             dir.display()
@@ -86,6 +86,14 @@ fn print_certificate(signed: &OperatorCertificate, dir: &Path, as_json: bool) ->
         dir.display(),
         signed.name
     ));
+    match signed.roles.as_deref() {
+        Some([]) => out::line(format_args!(
+            "It has no role. Give it one with `portolan auth roles create NAME --role ROLE --certificate {}`",
+            signed.name
+        )),
+        Some(held) => out::line(format_args!("Its roles: {}", super::whoami::roles(held))),
+        None => {}
+    }
     Ok(())
 }
 
@@ -96,6 +104,9 @@ pub(super) async fn renew_if_due(
     dir: &Path,
     credentials: &NodeCredentials,
 ) {
+    if credentials.identity().role != Role::Operator {
+        return;
+    }
     let mut expires = credentials.expires();
     // The day of the last attempt, so that a mesh that refuses renewals audits one refusal a day.
     let marker = dir.join("renewal-tried");

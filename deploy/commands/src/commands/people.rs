@@ -103,7 +103,11 @@ async fn list(admin: &AdminClient, team: &TeamArgs) -> CliResult {
         table.row(vec![
             person.name,
             spending(&person.budgets),
-            if person.removed { "removed".to_owned() } else { person.active_keys.to_string() },
+            match (person.removed, person.left && person.active_keys == 0) {
+                (true, _) => "removed".to_owned(),
+                (false, true) => "left the group".to_owned(),
+                (false, false) => person.active_keys.to_string(),
+            },
             keys::time(person.last_used),
             keys::time(person.lapses),
             person.subject,

@@ -32,7 +32,6 @@ pub(crate) fn replace(options: &ReplaceArgs) -> CliResult {
         let removal = begin(&admin, &request, options.confirm.yes).await?;
         wait_for_removal(&admin, &removal.target).await?;
         out::stderr_line(format_args!("Removed and revoked {}.", nodes_of(&removal)));
-        warn_of_operators(&removal.members);
         for edge in &removal.edges {
             out::stderr_line(format_args!(
                 "Any credit that it held stays reserved; `portolan budgets leases lost {edge}` settles it."
@@ -71,9 +70,13 @@ pub(crate) fn remove_region(options: &RemoveRegionArgs) -> CliResult {
                     removal.node
                 )
             }
+            Err(failure) if failure.message().contains("revoked") => {
+                format!(
+                    "Your credentials have ended with region {region}. The other members finish removing it."
+                )
+            }
             Err(failure) => return Err(failure),
         };
-        warn_of_operators(&removal.members);
         if options.report.json {
             return print_json(&removal);
         }
@@ -95,9 +98,14 @@ async fn begin(
     if will_ask(yes) {
         let dry_run = RemovalRequest { dry_run: true, ..request.clone() };
         let plan = admin.post(REMOVALS, &dry_run).await.map_err(if_unreachable(hint))?;
+        show_credentials(&plan);
+        if !plan.credentials.is_empty() {
+            out::stderr_line("To keep them, first run `portolan auth transfer --from MACHINE-operator`.");
+        }
         confirm(&format!("Permanently remove and revoke {}?", nodes_of(&plan)), yes)?;
+        return admin.post(REMOVALS, request).await.map_err(if_unreachable(hint));
     }
-    admin.post(REMOVALS, request).await.map_err(if_unreachable(hint))
+    admin.post(REMOVALS, request).await.inspect(show_credentials).map_err(if_unreachable(hint))
 }
 
 async fn wait_for_removal(admin: &AdminClient, target: &str) -> CliResult {
@@ -133,7 +141,8 @@ async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
     // Silent members may be a majority that is only cut off, and a recovery stops them for good.
     let is_unconfirmed = !options.dry_run && !asks && !options.confirm.yes && options.lost.is_empty();
     let dry_run = options.dry_run || asks || is_unconfirmed;
-    let request = RecoveryRequest { lost: options.lost.clone(), dry_run };
+    let request =
+        RecoveryRequest { lost: options.lost.clone(), dry_run, keep_credentials: options.keep_credentials };
     let mut response: RecoveryResponse = admin.post(RECOVERY, &request).await?;
     for line in consequences(&response) {
         if options.report.json || asks { out::stderr_line(line) } else { out::line(line) }
@@ -144,10 +153,10 @@ async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
     }
     if asks {
         confirm("Are the lost machines stopped for good, and should central continue without them?", false)?;
-        response = admin.post(RECOVERY, &RecoveryRequest { lost: response.lost, dry_run: false }).await?;
+        response =
+            admin.post(RECOVERY, &RecoveryRequest { lost: response.lost, dry_run: false, ..request }).await?;
     }
     if !options.dry_run {
-        warn_of_operators(&response.lost);
         wait_for_reports(admin).await?;
     }
     if options.report.json {
@@ -162,7 +171,7 @@ async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
 }
 
 fn consequences(response: &RecoveryResponse) -> Vec<String> {
-    let RecoveryResponse { leader, survivors, lost, silent_edges, epoch, edge_epoch } = response;
+    let RecoveryResponse { leader, survivors, lost, silent_edges, epoch, edge_epoch, credentials } = response;
     let mut lines = vec![
         format!("Surviving members: {}. Central continues from the log of {leader}.", listed(survivors)),
         format!("Lost nodes, whose certificates end: {}.", listed(lost)),
@@ -174,6 +183,12 @@ fn consequences(response: &RecoveryResponse) -> Vec<String> {
     ];
     if let Some(newer) = edge_epoch.filter(|newer| newer > epoch) {
         lines.push(format!("  - Configuration: an edge has version {newer}, and this member only {epoch}. Apply your files again."));
+    }
+    if !credentials.is_empty() {
+        lines.push(format!(
+            "  - Without --keep-credentials, what the lost machines' operators created: {}.",
+            credentials.join(", ")
+        ));
     }
     if !silent_edges.is_empty() {
         lines.push(format!("Edges that do not answer, and may attach later: {}.", listed(silent_edges)));
@@ -200,13 +215,11 @@ async fn wait_for_reports(admin: &AdminClient) -> CliResult {
     }
 }
 
-/// A removal leaves the machines' admin certificates, because their revocation would also end the tokens made with them.
-fn warn_of_operators(nodes: &[Name]) {
-    for machine in nodes.iter().filter_map(|node| wire::identity::machine_of_node(node, base::Role::Central))
-    {
+fn show_credentials(removal: &RemovalResponse) {
+    if !removal.credentials.is_empty() {
         out::stderr_line(format_args!(
-            "warning: the disk of {machine} has the sealing keys and an admin's certificate; erase it, or run \
-             `portolan nodes revoke {machine}-operator --role operator` and rotate the CA"
+            "These end with the operators of the machines: {}.",
+            removal.credentials.join(", ")
         ));
     }
 }

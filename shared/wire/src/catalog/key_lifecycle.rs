@@ -26,6 +26,9 @@ pub struct KeyLifecycle {
     /// Present if the key is personal.
     #[serde(default)]
     pub person: base::Since<4, Option<Arc<super::Person>>>,
+    /// The secrets that earlier rotations replaced, and whose overlaps had not ended at the latest one.
+    #[serde(default)]
+    pub earlier: base::Since<5, Vec<PreviousSecret>>,
 }
 
 /// A replaced secret that stays valid for a while.
@@ -84,6 +87,12 @@ impl Key {
         self.lifecycle.as_ref()?.previous
     }
 
+    /// Every replaced secret, the latest first. Their overlaps may be over.
+    pub fn replaced(&self) -> impl Iterator<Item = PreviousSecret> + use<> {
+        let earlier = self.lifecycle.as_ref().map(|lifecycle| lifecycle.earlier.0.clone());
+        self.previous().into_iter().chain(earlier.unwrap_or_default())
+    }
+
     /// The request that minted the key.
     #[must_use]
     pub fn mint(&self) -> Option<&MintRecord> {
@@ -102,16 +111,15 @@ impl Key {
         self.lifecycle.as_ref()?.certificate.as_deref()
     }
 
-    /// The hashes of the current and of the replaced secret.
+    /// The hashes of the current and of the replaced secrets.
     pub fn hashes(&self) -> impl Iterator<Item = KeyHash> + use<> {
-        std::iter::once(self.hash).chain(self.previous().map(|previous| previous.hash))
+        std::iter::once(self.hash).chain(self.replaced().map(|previous| previous.hash))
     }
 
     /// Whether the secret with this hash authenticates the key at `now`.
     #[must_use]
     pub fn accepts(&self, secret: &KeyHash, now: WallMs) -> bool {
-        let is_previous =
-            self.previous().is_some_and(|previous| previous.hash == *secret && now < previous.until);
+        let is_previous = self.replaced().any(|previous| previous.hash == *secret && now < previous.until);
         let is_valid =
             !self.revoked && self.certificate().is_none() && self.valid_until().is_none_or(|end| now < end);
         is_valid && !self.is_paused() && (self.hash == *secret || is_previous)

@@ -61,6 +61,8 @@ fn members_sign_for_admins_only(mesh: &Mesh) {
         |dir: &Path| String::from_utf8_lossy(&mesh.run_as(dir, &["pki", "renew"]).stderr).into_owned();
     assert!(renew(&mesh.dir().join("bob")).contains("revoked"));
 
+    mesh.operate(&["auth", "roles", "create", "admins", "--role", "admin", "--certificate", "carol"])
+        .unwrap();
     let carol = issue("carol").unwrap();
     assert!(renew(&carol).contains("certificate expires at"));
     let renewed = mesh.run_as(&carol, &["auth", "status"]);
@@ -116,6 +118,7 @@ async fn revokes_an_operator(mesh: &Mesh, pki: &Path) {
         bob.to_str().unwrap(),
     ];
     assert!(mesh.portolan(&[&issue[..], &["--dir", pki.to_str().unwrap()]].concat()).status.success());
+    mesh.operate(&["auth", "roles", "create", "bob", "--role", "admin", "--certificate", "bob"]).unwrap();
     let revoke = ["nodes", "revoke", "bob", "--role", "operator"];
     assert!(String::from_utf8_lossy(&mesh.run_as(&bob, &revoke).stderr).contains("your own certificate"));
     assert!(mesh.operate(&revoke[..3]).unwrap_err().contains("add --role"));

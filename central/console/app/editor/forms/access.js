@@ -4,7 +4,7 @@ import { isOperator } from "../../lib.js";
 import { useDraft } from "../draft.js";
 import { More, NewName, Setting } from "../setting.js";
 
-const TENANT_ROLES = [
+export const TENANT_ROLES = [
   { value: "member", label: "Member: reads keys, spend and requests" },
   { value: "admin", label: "Admin: also manages keys, apps, budgets and members" },
 ];

@@ -3,6 +3,7 @@ import { html } from "../../vendor.js";
 import { NewObject, RowActions } from "../../editor.js";
 import { usePaged } from "../../lib.js";
 import { Badge, Empty, Table } from "../../ui.js";
+import { AdminTokens } from "../settings/tokens.js";
 
 /** @param {Api.ConfigRoleBinding} binding */
 function entries({ groups, subjects, tokens, certificates, claims = {} }) {
@@ -24,8 +25,9 @@ export function Members({ tenant }) {
   ];
   const empty = html`<${Empty} icon="tenants" title="No members yet">Add members to let people sign in with a role of their own.<//>`;
   return html`<div class="spread">
-      <span class="muted">${tenant ? "Members see only this tenant." : "The roles of users, groups, tokens and certificates."}</span>
+      <span class="muted">${tenant ? "These roles apply only in this tenant." : "The roles of users, groups, tokens and certificates."}</span>
       <${NewObject} plain kind="role_binding" title="Add members" initial=${{ tenant, role: tenant ? "member" : "viewer" }} />
     </div>
-    <${Table} label="Members" source=${bindings} columns=${columns} rowKey=${(/** @type {Api.ConfigRoleBinding} */ binding) => binding.name} empty=${empty} />`;
+    <${Table} label="Members" source=${bindings} columns=${columns} rowKey=${(/** @type {Api.ConfigRoleBinding} */ binding) => binding.name} empty=${empty} />
+    ${tenant && html`<${AdminTokens} tenant=${tenant} />`}`;
 }

@@ -71,7 +71,7 @@ export function People({ tenant }) {
   const columns = [
     { title: "Name", cell: ({ name, user_hash }) => html`<a href=${href("spend", { tenant, user: user_hash })}>${name}</a>` },
     { title: "Spent", cell: ({ budgets }) => budgets.map(({ spent, limit, unit }) => `${amount(spent, unit)} of ${amount(limit, unit)}`).join(", ") },
-    { title: "Keys", wide: true, cell: ({ removed, active_keys }) => (removed ? html`<${Status} tone="idle">Removed<//>` : fmt.count(active_keys)) },
+    { title: "Keys", wide: true, cell: ({ removed, left, active_keys }) => (removed || (left && !active_keys) ? html`<${Status} tone="idle">${removed ? "Removed" : "Left the group"}<//>` : fmt.count(active_keys)) },
     { title: "Last use", wide: true, cell: ({ last_used }) => (last_used ? fmt.ago(last_used) : "Never") },
     { title: "", align: "right", cell: (person) => (person.removed ? action(person, "Readmit") : html`${action(person, "Budget")} ${action(person, "Remove")}`) },
   ];

@@ -49,7 +49,7 @@ export function Secret({ issued: { name, secret, key }, onClose }) {
 }
 
 /** @param {{row: Api.ApiKeyRow, onClose: () => void}} props */
-export function RotateKey({ row: { name, state }, onClose }) {
+export function RotateKey({ row: { name, state, previous_secret_until: earlier }, onClose }) {
   const isExpired = state === "expired";
   const [{ overlap, days }, bind] = useForm({ overlap: OVERLAPS[0].value, days: isExpired ? "90" : "" });
   const [issued, setIssued] = useState(/** @type {Api.IssuedKey | null} */ (null));
@@ -60,6 +60,7 @@ export function RotateKey({ row: { name, state }, onClose }) {
   const line = command("portolan", "keys", "rotate", name, "--overlap", `${overlap}s`, ...(days ? ["--expires-in", `${days}d`] : []));
   return html`<${FormDialog} title="Rotate ${name}" submit="Rotate key" needs="change_config" confirmName=${overlap === "0" ? name : undefined} command=${line} onSubmit=${submit} onClose=${onClose}>
     <p>The key gets a new secret, and keeps its name, budgets and limits.</p>
+    ${earlier && html`<p>${overlap === "0" ? "The secrets of earlier rotations also end at once." : "The secrets of earlier rotations keep their overlaps."}</p>`}
     <div class="form-row">
       <${Field} label="The current secret works"><${Select} options=${OVERLAPS} ...${bind("overlap")} /><//>
       <${Field} label="Expires"><${Select} options=${isExpired ? LIFETIMES : [{ value: "", label: "As before" }, ...LIFETIMES]} ...${bind("days")} /><//>

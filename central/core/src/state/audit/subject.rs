@@ -1,16 +1,16 @@
 //! Names the action and the target of each command for its audit record.
 
-use base::{KeyHash, Name, NanoUsd, Only, TenantName};
-use data_encoding::HEXLOWER;
+use base::{Name, NanoUsd, Only, TenantName};
 use wire::catalog::ObjectId;
 use wire::regions::OrderKind;
 
+use crate::access::sources::SourceCommand;
 use crate::access::{AdminTokenCommand, tenant_of};
 use crate::acme::AcmeChange;
 use crate::audit::{AuditCommand, DiffOperation, ObjectDiff};
 use crate::catalog::rename::RegionRename;
 use crate::events::EventCommand;
-use crate::identities::IdentityCommand;
+use crate::identities::{IdentityCommand, token_id};
 use crate::ledger::{Decision, DecisionKind};
 use crate::regions::SteerCommand;
 use crate::registration::RegistrationCommand;
@@ -265,6 +265,13 @@ fn credential_diff(of: &CredentialId) -> ObjectDiff {
 /// The caller compares the identities to find out whether the command changed them.
 fn identity_subject(command: &IdentityCommand) -> AuditSubject {
     let (action, target) = match command {
+        IdentityCommand::Source(Only(command)) => {
+            let SourceCommand::Transfer { from, credentials, .. } = &**command else {
+                return AuditSubject::new("operator.admit", "", false);
+            };
+            let note = credentials.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            return AuditSubject { note, ..AuditSubject::new("credentials.transfer", from, true) };
+        }
         IdentityCommand::SetIssuer(Some(_)) => ("ca.delegate", String::new()),
         IdentityCommand::SetIssuer(None) => ("ca.withdraw", String::new()),
         IdentityCommand::CreateToken(hash, terms) => {
@@ -301,9 +308,4 @@ fn registration_subject(command: &RegistrationCommand) -> AuditSubject {
         RegistrationCommand::Remove { region, .. } => ("replica.deregister", region.to_string()),
     };
     AuditSubject::new(action, target, false)
-}
-
-/// The ID under which `portolan tokens list` shows a join token.
-fn token_id(hash: &KeyHash) -> String {
-    HEXLOWER.encode(hash.0.get(..6).unwrap_or_default())
 }

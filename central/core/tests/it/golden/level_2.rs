@@ -53,7 +53,14 @@ fn the_encoding_of_sessions_and_admin_tokens_does_not_change() {
         },
     };
     let add = |principal, scope, is_link| {
-        let credential = ConsoleCredential { principal, scope, source: Some(two), is_link, expires };
+        let credential = ConsoleCredential {
+            principal,
+            scope,
+            source: Some(two),
+            is_link,
+            expires,
+            source_expires: None.into(),
+        };
         ConsoleCommand::Add(one, Box::new(credential))
     };
     let sessions = [

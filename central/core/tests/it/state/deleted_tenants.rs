@@ -98,8 +98,14 @@ fn a_deletion_ends_the_console_sessions_of_that_tenant_alone() {
     let mut log = started(3);
     for (number, scope) in [(1, &["acme"][..]), (2, &["acme", "other"])] {
         let scope = Some(scope.iter().map(|name| name.parse().unwrap()).collect());
-        let session =
-            ConsoleCredential { principal: operator(), scope, source: None, is_link: false, expires: NEVER };
+        let session = ConsoleCredential {
+            principal: operator(),
+            scope,
+            source_expires: None.into(),
+            source: None,
+            is_link: false,
+            expires: NEVER,
+        };
         log.apply(Command::Console(Only(ConsoleCommand::Add(KeyHash([number; 32]), Box::new(session)))));
     }
     apply(&mut log, WITHOUT);

@@ -1,6 +1,7 @@
 //! Tests of `portolan serve --join`, and of renaming a gateway's region.
 
 mod recovery;
+mod sources;
 
 use super::*;
 

@@ -291,6 +291,7 @@ pub(crate) static NOUNS: [Noun; 16] = [
             flag("tenant", "NAME", Field("tenant"), "Tenant in which it applies [default: all]"),
             flag("issuer", "NAME", Field("issuer"), "Identity provider of the groups"),
             flag("group", NAMES, Items("groups"), "Groups that get the role"),
+            flag("certificate", NAMES, Items("certificates"), "Operators' certificates that get the role"),
         ],
         example: ["finance", "--role finance --issuer corp --group accounting", "--role viewer"],
     },

@@ -23,7 +23,11 @@ use crate::{files, node, out};
 /// Awaited edges that are listed by name.
 const MAX_LISTED_EDGES: usize = 20;
 /// Printed last, and also with `--json`: only the operator knows what happened to certificates after the backup.
-const CERTIFICATES: &str = "\nwarning: an operator's certificate that was issued after the backup is refused until a role \
+const CERTIFICATES: &str = "\nwarning: operators have the roles that they had at the backup, so apply your role bindings. A \
+    certificate that was revoked after the backup works until a node that knows of it reports. To exclude it from the start, \
+    restore again with --revoke ROLE/NAME.";
+/// The same below format level 5, where a certificate without a binding is an admin.
+const IMPLIED_ADMINS: &str = "\nwarning: an operator's certificate that was issued after the backup is refused until a role \
     binding names it. Apply your bindings as an admin; a certificate that you issue from now on is one.\nA certificate that \
     was revoked after the backup works until a node that knows of it reports, and an older one that was bound to a role \
     only after the backup is an admin again. To exclude either from the start, restore again with --revoke ROLE/NAME.";
@@ -46,7 +50,8 @@ pub(crate) fn run(arguments: &RestoreArgs) -> CliResult {
     } else {
         show(&report, arguments);
     }
-    out::stderr_line(CERTIFICATES);
+    let needs_bindings = base::Feature::CredentialSources.exists_at(report.level);
+    out::stderr_line(if needs_bindings { CERTIFICATES } else { IMPLIED_ADMINS });
     Ok(())
 }
 
@@ -167,7 +172,7 @@ async fn serve_directory(host: &Host, data: &Path, backup: &VerifiedBackup) -> R
     // `serve` applies its files with this certificate, which it reissues by itself.
     target.admins.push(own_name(Role::Operator)?);
     // A new directory has the names of the first machine, which may have been replaced.
-    for role in [Role::Central, Role::Edge] {
+    for role in [Role::Central, Role::Edge, Role::Operator] {
         target.readmitted.push((role, own_name(role)?));
     }
     Ok(Destination { target, seal_keys: Some(directory.seal_keys()), serve: Some(directory) })
