@@ -173,6 +173,14 @@ test("a tenant is created with its residency, an app and members", async (t) => 
   await ui.type(modal(ui).getByLabel("Certificates"), "ann, bob");
   await applyChange(ui);
   await ui.page.getByRole("cell", { name: "certificate ann, certificate bob" }).waitFor();
+  await ui.press(button(ui.page, "New token"));
+  await ui.type(modal(ui).getByLabel("Name", { exact: true }), "created-script");
+  for (const name of ["Create token", "Done"]) await ui.press(button(ui.page, name));
+  const { items: tokens } = await mesh.api("GET", "/v1/admin-tokens?tenant=created");
+  assert.deepEqual(
+    tokens.map(({ roles }) => roles),
+    [[{ role: "member", tenant: "created" }]],
+  );
   await ui.press(button(ui.page, "Settings"));
   await ui.press(button(ui.page, "Edit"));
   await ui.type(modal(ui).getByLabel("Requests per minute"), "");

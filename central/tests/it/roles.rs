@@ -119,8 +119,9 @@ async fn a_tenants_member_reads_only_its_own_part_of_the_mesh() {
     assert_eq!(admin.post("/v1/apply", files("apps: [{tenant: globex, name: more}]")).await.0, 200);
 
     assert_eq!(member.get("/v1/me").await["roles"], json!([{"role": "member", "tenant": "acme"}]));
-    let unbound = Caller::new(&world, "op").get("/v1/me").await;
-    assert_eq!(unbound["roles"], json!([{"role": "admin", "tenant": null}]));
+    let first = Caller::new(&world, "op").get("/v1/me").await;
+    assert_eq!(first["roles"], json!([{"role": "admin", "tenant": null}]));
+    assert_eq!(Caller::new(&world, "Viewer").get("/v1/me").await["roles"], json!([]));
 
     let shown = member.get("/v1/catalog").await;
     let names = |list: &Value, field: &str| -> Value {

@@ -177,7 +177,9 @@ async fn a_token_never_has_more_than_its_creator() {
     );
 
     configure(&world, "member").await;
-    assert_eq!(get(&world, token, "/v1/catalog").await.0, 403);
+    assert_eq!(get(&world, token, "/v1/catalog").await.0, 401);
+    configure(&world, "admin").await;
+    assert_eq!(get(&world, token, "/v1/catalog").await.0, 401, "the role's return revives no token");
     world.stop().await;
 }
 

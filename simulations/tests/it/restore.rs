@@ -160,6 +160,8 @@ async fn restored_with_operator(world: World, is_new_machine: bool) {
     let drill = Drill::start(&world, vec!["eu", "us", "ap"]).await;
     let operator = drill.mesh.operator();
     let ann = drill.mesh.add_operator(&world, "ann").await.unwrap();
+    let binding = "role_bindings: [{name: admins, role: admin, certificates: [ann]}]";
+    drill.mesh.apply("central-eu", binding).await.unwrap();
     let backup = ann.backup("central-eu").await.unwrap();
     let majority = [drill.machine("central-eu"), drill.machine("central-us")];
     world.partition(&majority, &[drill.machine("central-ap")], CutMode::Drop);

@@ -81,7 +81,7 @@ const OF_MESH_ROLES: [(&str, &str, u16, &str); 9] = [
         "its own admin role",
     ),
     ("op", "role_bindings: [{name: first, role: viewer, certificates: [op]}]", 409, "its own admin role"),
-    ("op", "role_bindings: [{name: viewer, role: viewer, tokens: [ci]}]", 409, "certificate viewer would"),
+    ("op", "role_bindings: [{name: viewer, role: viewer, tokens: [ci]}]", 200, "certificates"),
     ("op", "providers: [{name: q, base_url: 'https://other.test'}]", 200, "outside `allowed_hosts`"),
 ];
 

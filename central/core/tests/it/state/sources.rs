@@ -64,7 +64,7 @@ fn an_upgrade_writes_down_each_implied_binding_once() {
         !is_admin(&mut log, "offline", WallMs::default()) && !is_admin(&mut log, "ann", WallMs::default())
     );
     assert!(log.state.admin_tokens().get(&hash).unwrap().revoked.is_some());
-    assert_eq!(outcome.records.last().unwrap().parse().unwrap().action, "credentials.end");
+    assert_eq!(outcome.records.last().unwrap().record().unwrap().action, "credentials.end");
     assert_eq!(outcome.effects.iter().filter(|one| matches!(one, StateEffect::Published { .. })).count(), 1);
 }
 
