@@ -160,7 +160,7 @@ pub(crate) fn changed_terms<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iter
     apps.filter(|tenant| old.personal_keys(tenant) != new.personal_keys(tenant))
 }
 
-/// Ends the keys whose holders no longer belong, and returns their number. A holder's groups count if the terms are
+/// Ends the keys whose holders no longer belong. A holder's groups count if the terms are
 /// narrower than in `old`, or the holder has just `signed_in`.
 ///
 /// Where the last sign-in cannot tell, because central keeps only the claims that were listed then, the key lapses
@@ -170,11 +170,10 @@ pub(crate) fn end_orphans(
     old: &Catalog,
     users: &SharedMap<UserHash, Principal>,
     signed_in: Option<UserHash>,
-) -> usize {
+) {
     let current = next.clone();
     let prefix = format!("{NAME_PREFIX}{}", signed_in.map(|user| user.to_string()).unwrap_or_default());
     let later = current.keys.iter_from(prefix.as_str()).map(|(_name, key)| key);
-    let mut ended = 0;
     for key in later.take_while(|key| key.name.as_str().starts_with(&prefix)).filter(|key| !key.revoked) {
         let Some(person) = key.person() else { continue };
         let known = users.get(&person.user);
@@ -197,9 +196,7 @@ pub(crate) fn end_orphans(
             continue;
         }
         next.keys.insert(key.name.clone(), key);
-        ended += 1;
     }
-    ended
 }
 
 /// Whether `wide` lists everyone whom `narrow` lists.

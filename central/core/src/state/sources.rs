@@ -20,7 +20,8 @@ use crate::{Command, CommandRejection, CommandReply, StateEffect};
 
 /// The author of the epochs that follow from sources.
 const AUTHOR: &str = "central";
-/// Maximum number of credentials that the note of an epoch or of an audit record names.
+const TRANSFER_NOTE: &str = "take over replica tokens";
+/// Maximum number of credentials that an audit record names.
 const MAX_NAMED: usize = 32;
 
 impl ReplicatedState {
@@ -47,7 +48,8 @@ impl ReplicatedState {
         if !had_sources {
             self.begin_sources(now.at, author);
             if let Some(author) = author {
-                self.give_replica_tokens(now, &self.inherited_credentials(now.at), &author.name, effects);
+                let next = self.with_replica_tokens(&self.inherited_credentials(now.at), &author.name);
+                self.publish_own(now, next, ("credentials.transfer", TRANSFER_NOTE), effects, records);
             }
         }
         self.retire_machines(now, command.inner(), author.is_some(), effects);
@@ -91,16 +93,24 @@ impl ReplicatedState {
         let mut sessions = self.console_sessions.0.clone();
         sessions.end_of(|principal| self.is_barred(principal));
         self.console_sessions.0 = sessions;
-        let keys = personal::end_orphans(&mut next, old, &self.sources.users, user);
-
-        let mut named: Vec<String> = ended.iter().take(MAX_NAMED).map(ToString::to_string).collect();
-        named.extend((ended.len() > MAX_NAMED).then(|| format!("{} more", ended.len() - MAX_NAMED)));
-        named.extend((keys > 0).then(|| format!("{keys} personal keys")));
-        if !named.is_empty() {
-            let note = format!("end {} with their sources", named.join(", "));
-            if !self.publish_own(now, next, ("credentials.end", &note), effects, records) {
-                self.record_own_change(now, ("credentials.end", &note), &self.shared_catalog(), records);
-            }
+        personal::end_orphans(&mut next, old, &self.sources.users, user);
+        self.publish_own(
+            now,
+            next,
+            ("credentials.end", "end credentials with their sources"),
+            effects,
+            records,
+        );
+        // The names get a record of their own, because tenants read those of their keys.
+        if !ended.is_empty() {
+            let mut named: Vec<String> = ended.iter().take(MAX_NAMED).map(ToString::to_string).collect();
+            named.extend((ended.len() > MAX_NAMED).then(|| format!("and {} more", ended.len() - MAX_NAMED)));
+            self.record_own_change(
+                now,
+                ("credentials.end", &named.join(", ")),
+                &self.shared_catalog(),
+                records,
+            );
         }
         if revocations != self.identities.revoked {
             self.nodes_changed(now, effects);
@@ -112,7 +122,7 @@ impl ReplicatedState {
         self.sources.next_check = used.map(|(_hash, token)| token.expires).min();
     }
 
-    /// Publishes `next` with an audit record, and returns whether it differs from the configuration.
+    /// Publishes `next` with an audit record, if it differs from the configuration.
     fn publish_own(
         &mut self,
         now: ApplyTime,
@@ -120,15 +130,13 @@ impl ReplicatedState {
         (action, note): (&'static str, &str),
         effects: &mut Vec<StateEffect>,
         records: &mut Vec<AuditEntry>,
-    ) -> bool {
+    ) {
         let old = self.shared_catalog();
-        if old.changes_to(&next).is_empty() {
-            return false;
+        if !old.changes_to(&next).is_empty() {
+            let author = ChangeAuthor { by: AUTHOR.to_owned(), note: note.to_owned() };
+            self.publish(now, self.candidate(next), author, effects);
+            self.record_own_change(now, (action, note), &old, records);
         }
-        let author = ChangeAuthor { by: AUTHOR.to_owned(), note: note.to_owned() };
-        self.publish(now, self.candidate(next), author, effects);
-        self.record_own_change(now, (action, note), &old, records);
-        true
     }
 
     /// The valid credentials that can change their owner.
@@ -337,16 +345,12 @@ impl ReplicatedState {
         self.admin_tokens.replace_creators(|hash, token| {
             own.contains(&Credential::AdminToken(token.name.clone(), *hash)).then(|| to.clone())
         });
-        self.give_replica_tokens(now, &own, &owner, effects);
+        let next = self.candidate(self.with_replica_tokens(&own, &owner));
+        self.publish(now, next, ChangeAuthor { by: owner, note: TRANSFER_NOTE.to_owned() }, effects);
     }
 
-    fn give_replica_tokens(
-        &mut self,
-        now: ApplyTime,
-        credentials: &[Credential],
-        owner: &str,
-        effects: &mut Vec<StateEffect>,
-    ) {
+    /// The configuration in which `owner` is the source of the replica tokens among `credentials`.
+    fn with_replica_tokens(&self, credentials: &[Credential], owner: &str) -> Catalog {
         let mut next = Catalog::clone(&self.catalog);
         for credential in credentials {
             if let Credential::ReplicaToken(model, name) = credential
@@ -355,8 +359,7 @@ impl ReplicatedState {
                 owner.clone_into(&mut token.by);
             }
         }
-        let author = ChangeAuthor { by: owner.to_owned(), note: "take over replica tokens".to_owned() };
-        self.publish(now, self.candidate(next), author, effects);
+        next
     }
 }
 
