@@ -14,6 +14,7 @@ mod quota;
 mod revocations;
 mod rollback;
 mod sessions;
+pub mod sources;
 mod tenant_admin;
 mod tokens;
 mod users;
