@@ -13,6 +13,7 @@
 //! Dropping the future cancels the attempt in progress at every hop.
 
 mod accounts;
+pub(crate) mod copies;
 mod failure;
 mod first_byte;
 mod hedge;
@@ -294,6 +295,7 @@ impl Dispatcher {
                 quotes::record_notes(&self.host, reply, call, state).await;
                 self.confirm_account(&account, reply.provider_key.as_ref(), &planned.attempt, route);
                 state.set_provider_key(reply.provider_key.take());
+                state.set_replica(reply.replica.take());
                 account.tag_response(&mut outbound.translation, &planned.attempt, call, route, state);
                 first_byte::read_start(
                     &self.host,
@@ -468,6 +470,10 @@ impl Dispatcher {
         (outbound.head.purpose.0, outbound.translation) = (CallPurpose::Shadow, None);
         // A batch would share its attempts with clients' calls.
         outbound.head.batch.0 = None;
+        // No client could delete the copy's response.
+        if outbound.head.dialect == wire::catalog::Dialect::Responses && !*outbound.head.is_compaction {
+            outbound.body = copies::unstored(&self.host, &outbound.body).await.ok_or(Code::InvalidRequest)?;
+        }
         let mut failed = match self.attempt(&mut planned, (outbound, &bound), call, route, state).await {
             Ok(started) => return Ok(started),
             Err(failed) => failed,

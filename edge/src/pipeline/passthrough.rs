@@ -141,7 +141,11 @@ fn resolve(edge: &Edge, request: &mut CallRequest, method: &Method) -> Result<Li
     let entry = settings
         .find(method.as_str(), &path)
         .ok_or_else(|| forbidden("does not list this method and path"))?;
-    let line = RequestLine { method: method.to_string(), target: target::with_query(path, &arrival.uri)? };
+    let line = RequestLine {
+        method: method.to_string(),
+        target: target::with_query(path, &arrival.uri)?,
+        replica: None.into(),
+    };
     let priced = candidate.priced_per_call(entry.price);
     let scenario = Scenario::Named(arrival.attribution.scenario.as_ref());
     let sender = Sender { caller, name: &name, scenario, call: None };

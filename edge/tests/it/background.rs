@@ -57,7 +57,9 @@ async fn a_cancellation_at_another_edge_reaches_the_provider_and_a_deletion_leav
     tokio::join!(cancel, serve);
     let receipt = stage.receipt(1).await;
     assert_eq!((receipt.outcome, receipt.cost.0), (Outcome::CallerGone, 37));
-    assert_eq!(elsewhere(&stage, Method::DELETE, OWN).await.status, 200);
+    let (deleted, sent) =
+        tokio::join!(elsewhere(&stage, Method::DELETE, OWN), answer(&stage, 200, "{}".into()));
+    assert_eq!((deleted.status.as_u16(), sent.method(), sent.uri().path()), (200, &Method::DELETE, OWN));
     assert_eq!(stage.send(stage.here.caller().get(OWN)).await.status, 404);
 }
 

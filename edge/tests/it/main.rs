@@ -16,6 +16,7 @@ mod continued_streams;
 mod conversations;
 mod debugging;
 mod decisions;
+mod deletions;
 mod detours;
 mod disconnects;
 mod engines;

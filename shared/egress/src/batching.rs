@@ -80,6 +80,7 @@ impl BatchPart {
             headers,
             body: UpstreamBody::complete(body, tail),
             provider_key,
+            replica: None,
             notes: Vec::new(),
         }
     }

@@ -19,6 +19,8 @@ pub struct UpstreamResponse {
     pub body: UpstreamBody,
     /// The name of the provider key used.
     pub provider_key: Option<Name>,
+    /// The replica that has answered, if it may have stored the response.
+    pub replica: Option<Name>,
     /// The upstream errors of earlier attempts.
     pub notes: Vec<AttemptNote>,
 }

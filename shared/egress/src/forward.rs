@@ -201,6 +201,7 @@ impl Egress {
                     headers,
                     body: UpstreamBody::forwarded(body),
                     provider_key,
+                    replica: head.replica.0,
                     notes,
                 })
             }

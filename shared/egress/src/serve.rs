@@ -150,10 +150,12 @@ impl Egress {
                 Ok(AttemptResponse { status, headers, content }) => {
                     let Some(succeeded) = history.disarm() else { break };
                     let provider_key = succeeded.key.clone();
+                    let may_store = *call.native_responses && call.serve_at == ServeAt::Replicas;
+                    let replica = may_store.then(|| instance.spec.name.clone());
                     let notes = mem::take(&mut history.notes);
                     let body =
                         UpstreamBody::local(shared, status, content, succeeded, mem::take(&mut history.hops));
-                    return Ok(UpstreamResponse { status, headers, body, provider_key, notes });
+                    return Ok(UpstreamResponse { status, headers, body, provider_key, replica, notes });
                 }
                 Err(error) => error,
             };

@@ -137,6 +137,8 @@ pub struct RequestLine {
     pub method: String,
     /// The path below the upstream's URL, and the query.
     pub target: String,
+    /// The only replica that may get the request.
+    pub replica: Since<5, Option<Name>>,
 }
 
 /// The way in which a client follows its background response.
@@ -194,7 +196,7 @@ pub enum McpCallKind {
     Close,
 }
 
-/// The upstream that has an MCP session.
+/// The upstream that has an MCP session or a stored response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionOwner {
     /// The replica of this name.
@@ -262,6 +264,8 @@ pub struct ReplyHead {
     pub headers: Vec<(String, Vec<u8>)>,
     /// The name of the provider key that was used.
     pub provider_key: Option<Name>,
+    /// The replica that has answered, if it may have stored the response.
+    pub replica: Since<5, Option<Name>>,
 }
 
 /// An error before the response began.

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{ModelName, Name, Since, TenantId, TenantName, WallMs};
+use base::{ModelName, Name, Only, Since, TenantId, TenantName, WallMs};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::call::SessionOwner;
 use crate::catalog::Residency;
 use crate::stored::ObjectOwner;
 
@@ -31,6 +32,21 @@ pub struct StoreRecord {
     pub confinements: Since<3, Vec<Confinement>>,
     /// Set if the record only locates a background response.
     pub runner: Since<3, Option<Box<BackgroundRunner>>>,
+    /// Set if an upstream has stored the response too.
+    pub copy: Since<5, Option<Box<UpstreamCopy>>>,
+}
+
+/// A response as a provider or a replica has stored it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpstreamCopy {
+    /// The upstream's id for it.
+    pub id: String,
+    /// The configured model that made it.
+    pub model: ModelName,
+    /// That model's provider, whose other models lead to the same accounts.
+    pub provider: Option<Name>,
+    /// The replica, or the key whose account has it.
+    pub holder: SessionOwner,
 }
 
 /// The process that runs a background response.
@@ -118,6 +134,10 @@ pub enum StoreQuery {
     Foreign(Vec<String>),
     /// Deletes a response.
     Delete(String),
+    /// Finds a response's record without its content, whatever the residency of its call.
+    Head(Only<5, String>),
+    /// Lists the deletions of all tenants from this time on, the oldest first.
+    Deletions(Only<5, WallMs>),
 }
 
 /// The result of a [`StoreQuery`].

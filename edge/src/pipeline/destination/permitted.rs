@@ -42,6 +42,11 @@ impl<'a> Destination<'a> {
     pub(crate) fn for_mcp_control(routes: &'a McpRoutes) -> Option<Self> {
         Some(Self { model: routes.route(None).candidates().next()?, baseline: None })
     }
+
+    /// The other exception: a request that only cancels or deletes a response which `model` has made.
+    pub(crate) const fn for_cleanup(model: &'a std::sync::Arc<edge_core::plan::ModelCandidate>) -> Self {
+        Self { model, baseline: None }
+    }
 }
 
 /// All budgets that pay for a call that one of `destinations` serves.

@@ -18,6 +18,8 @@ pub(crate) struct AttemptHistory {
     pub(crate) losses: LossReport,
     /// The provider key of the last attempt, if it was reported.
     pub(crate) provider_key: Option<Name>,
+    /// The replica that has answered, if it may have stored the response.
+    pub(crate) replica: Option<Name>,
     /// The id that the upstream gave to the last attempt.
     pub(crate) upstream_request_id: Option<String>,
     pub(crate) hops: Vec<Hop>,
@@ -47,6 +49,7 @@ impl AttemptHistory {
             count: 0,
             losses: ClientApi::Openai.losses(),
             provider_key: None,
+            replica: None,
             upstream_request_id: None,
             hops: Vec::new(),
             overhead: Vec::new(),

@@ -2,14 +2,14 @@
 //!
 //! The stream polls the provider, or resumes its events after a lost connection, with the key that made the request.
 //! Closing a connection does not stop such a response, so a stream that is dropped early cancels it, unless it was
-//! detached for another call to resume.
+//! detached for another call to resume, or its edge was lost.
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Mono, Only, ToolUses, Usage};
+use base::{Feature, Mono, Only, ToolUses, Usage};
 use bytes::Bytes;
 use dialect::UpstreamApi;
 use dialect::openai::responses::background::{self, CREATED, EventSummary};
@@ -304,6 +304,13 @@ impl AccountClient {
         self.is_detached.store(true, Ordering::Relaxed);
     }
 
+    /// The link to the calling edge is lost. That edge has saved the response, and resumes or cancels it.
+    pub(crate) fn on_link_lost(&self) {
+        if self.host.formats().supports(Feature::DurableResponses) {
+            self.detach();
+        }
+    }
+
     /// Cancels the response, unless it has ended. The task ends once its usage is recorded.
     pub(crate) fn begin_cancellation(self: &Arc<Self>) -> Option<Task<()>> {
         let id = self.id.lock().take().filter(|_id| !self.is_detached.load(Ordering::Relaxed))?;
@@ -358,6 +365,7 @@ impl AccountClient {
         let line = RequestLine {
             method: method.to_owned(),
             target: format!("{}/{below}{own}{more}", path.trim_end_matches('/')),
+            replica: None.into(),
         };
         let call =
             CallHead { purpose: CallPurpose::Passthrough(Only(Box::new(line))).into(), ..self.call.clone() };

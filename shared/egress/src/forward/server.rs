@@ -5,6 +5,7 @@ use std::task::Poll;
 
 use base::Code;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use telemetry::metrics::LinkMetrics;
@@ -224,7 +225,12 @@ async fn wait_for_reset(
             // A newer caller may send other frames. None of them cancels the call.
             Ok(Some(_frame)) => {}
             Ok(None) => std::future::pending().await,
-            Err(error) => return error,
+            Err(error) => {
+                background
+                    .filter(|_client| !matches!(error, MeshError::Reset))
+                    .inspect(|client| client.on_link_lost());
+                return error;
+            }
         }
     }
 }
@@ -248,10 +254,10 @@ async fn relay_response(
     inbound: Option<InboundSender>,
     compression: Option<&LinkMetrics>,
 ) -> Result<CallTail, MeshError> {
-    let UpstreamResponse { status, headers, mut body, provider_key, notes } = reply;
+    let UpstreamResponse { status, headers, mut body, provider_key, replica, notes } = reply;
     send_notes(sender, &notes).await?;
     let headers = headers.iter().map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec()));
-    let head = ReplyHead { status, headers: headers.collect(), provider_key };
+    let head = ReplyHead { status, headers: headers.collect(), provider_key, replica: replica.into() };
     let mut buffered = body.take_buffered();
     if let Some(whole) = buffered.take_if(|whole| whole.len() < MIN_ENCODED_BYTES) {
         let mut batch = sender.batch(whole.len());
@@ -264,11 +270,15 @@ async fn relay_response(
     let stopped = sender.stopped();
     let background = body.account_client();
     let gone = async {
+        let mut reset = std::pin::pin!(wait_for_reset(receiver, inbound.as_ref(), background.as_deref()));
         tokio::select! {
             biased;
-            () = stopped => MeshError::Stopped,
-            error = wait_for_reset(receiver, inbound.as_ref(), background.as_deref()) => error,
+            () = stopped => {}
+            error = &mut reset => return error,
         }
+        // Only the receiving direction tells a caller that has left from a lost link.
+        let _cause = reset.now_or_never();
+        MeshError::Stopped
     };
     let mut gone = std::pin::pin!(gone);
     loop {

@@ -65,6 +65,7 @@ impl<'a> SlotRequest<'a> {
             && call.residency.allows(&spec.region)
             && crate::credential::client::matches_upstream(call, spec)
             && !self.tried.contains(instance)
+            && call.passthrough().and_then(|line| line.replica.as_ref()).is_none_or(|only| *only == spec.name)
             && !matches!(&call.purpose.0, CallPurpose::Continuation(failed) if failed.contains(&spec.name))
             && !matches!(call.mcp(), Some(McpCall { owner: Some(SessionOwner::Replica(only)), .. }) if *only != spec.name)
     }

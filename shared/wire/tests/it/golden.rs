@@ -120,6 +120,7 @@ fn stored_responses() {
         owner: None.into(),
         confinements: Vec::new().into(),
         runner: None.into(),
+        copy: None.into(),
     };
     let id = || "i".to_owned();
     let used = WallMs::from_millis(8);
@@ -441,6 +442,7 @@ fn calls() {
             status: 200,
             headers: vec![("a".into(), b"b".to_vec())],
             provider_key: Some("team-a".parse().unwrap()),
+            replica: None.into(),
         },
     );
     golden(
