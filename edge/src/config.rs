@@ -276,8 +276,8 @@ impl Default for ResponsesConfig {
         Self {
             store: true,
             persist: true,
-            stored_bytes: 512 << 20,
-            tenant_bytes: 128 << 20,
+            stored_bytes: 256 << 30,
+            tenant_bytes: 64 << 30,
             chain_length: 2_048,
             // As at OpenAI.
             retention: Duration::from_secs(30 * 86_400),

@@ -75,7 +75,8 @@ table! {
     /// Whether the node's AWS role is used if neither gives a key. Default: true without `endpoint`.
     cloud_identity: optional(FLAG);
     /// Space for one tenant's stored responses, and as much again for its provider ids. Each id counts at least 4 KiB.
-    response_bytes: or(super::read::BYTES, 1 << 30);
+    /// Beyond it, new ones are refused.
+    response_bytes: or(super::read::BYTES, 64 << 30);
     {
         let is_aws = endpoint == Some(None);
         if is_aws && region == Some(None) {

@@ -312,10 +312,18 @@ table! {
     /// Whether stored responses and provider ids are also written to the bucket, or else to `responses` in `data`, so
     /// that they survive a restart.
     persist: or(FLAG, ResponsesConfig::default().persist);
-    /// Memory for all stored responses. They take about as much disk space.
-    stored_bytes: or(BYTES, ResponsesConfig::default().stored_bytes);
-    /// Memory for one tenant's stored responses.
-    tenant_bytes: or(BYTES, ResponsesConfig::default().tenant_bytes);
+    /// Disk space for all stored responses, and as much again for provider ids. A full store refuses new ones. Default:
+    /// 256 GiB, or 512 MiB of memory without `persist`.
+    stored_bytes: optional(BYTES);
+    /// The same for one tenant. Default: 64 GiB, or 128 MiB of memory without `persist`.
+    tenant_bytes: optional(BYTES);
+    {
+        let usual = ResponsesConfig::default();
+        let (total, each) =
+            if persist == Some(false) { (512 << 20, 128 << 20) } else { (usual.stored_bytes, usual.tenant_bytes) };
+        let stored_bytes = stored_bytes.map(|set| set.unwrap_or(total));
+        let tenant_bytes = tenant_bytes.map(|set| set.unwrap_or(each));
+    }
     /// Earlier responses that one request may continue.
     chain_length: or(range!(u32, 1, 65_536, ranged), ResponsesConfig::default().chain_length);
     /// Time after its last use at which a response or a provider id expires. Range: 1 to 31536000.

@@ -104,8 +104,13 @@ fn the_response_store_has_defaults_and_checked_limits() {
         );
         Config::parse("edge.toml", &text).map(|config| config.responses)
     };
-    let expected =
-        ResponsesConfig { persist: false, retention: Duration::from_secs(60), ..ResponsesConfig::default() };
+    let expected = ResponsesConfig {
+        persist: false,
+        stored_bytes: 512 << 20,
+        tenant_bytes: 128 << 20,
+        retention: Duration::from_secs(60),
+        ..ResponsesConfig::default()
+    };
     assert_eq!(parse("persist = false\nretention_s = 60"), Ok(expected));
     assert!(parse("chain_length = 0").unwrap_err().to_string().contains("must be from 1 to 65536"));
 }

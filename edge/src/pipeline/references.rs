@@ -30,6 +30,7 @@ use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::Router;
 use crate::pipeline::routing::rules::confinement;
 use crate::pipeline::store::ResponseStore;
+use crate::pipeline::store::capacity::Demand;
 use crate::pipeline::upload::body::hold_copy;
 use crate::rejection::Rejection;
 use expand::Expansion;
@@ -84,23 +85,30 @@ async fn read_expanded(
         large::read_call(host, target, json).await?;
         return Err(expand::malformed());
     };
-    if let Some(mode) = request.background() {
-        // The line of a batch runs in the background as it is.
-        let is_detached = matches!(arrival.origin, CallOrigin::Client | CallOrigin::Resumption(_))
-            && target.verb == CallKind::Chat;
-        if is_detached && !host.formats().supports(Feature::BackgroundResponses) {
-            let hint = "needs format level 3; use `stream`, or ask your operator to finish the upgrade";
-            return Err(dialect::canon::ConversionError::new("background", hint).into());
-        }
-        references.background = is_detached.then_some(mode);
-        let foreground =
-            large::read_with(host, json, move |_json| request.without_background(is_detached)).await?;
-        let foreground = IndexedJson::new(hold_copy(&store.node, caller, foreground)?);
-        request = large::read_with(host, &foreground, read_request).await?;
+    // The line of a batch runs in the background as it is.
+    let may_detach = matches!(arrival.origin, CallOrigin::Client | CallOrigin::Resumption(_))
+        && target.verb == CallKind::Chat;
+    references.background = request.background().filter(|_mode| may_detach);
+    let is_detached = references.background.is_some();
+    if is_detached && !host.formats().supports(Feature::BackgroundResponses) {
+        let hint = "needs format level 3; use `stream`, or ask your operator to finish the upgrade";
+        return Err(dialect::canon::ConversionError::new("background", hint).into());
+    }
+    // What the gateway may not store, no upstream may either.
+    let is_unstored =
+        target.verb == CallKind::Chat && request.is_stored() && !expand::stores_responses(store, caller);
+    if is_unstored || request.background().is_some() {
+        let edited =
+            large::read_with(host, json, move |_json| request.rewrite(is_detached, is_unstored)).await?;
+        let edited = IndexedJson::new(hold_copy(&store.node, caller, edited)?);
+        request = large::read_with(host, &edited, read_request).await?;
     }
     let (expanded, mut expansion) = request.expand(store, caller).await?;
+    if is_unstored && json.get(expand::STORE).is_some_and(json::index::Value::is_true) {
+        expansion.losses.insert(0, (expand::STORE.to_owned(), "the gateway does not store your responses"));
+    }
     // A compaction cannot be retrieved or continued by its id.
-    expansion.store &= target.verb != CallKind::Compact;
+    expansion.store &= target.verb == CallKind::Chat;
     let mut call = large::read_call(host, target, &expanded).await?;
     if let Some((model, stored, own)) = expansion.unexpanded.take()
         && let Ok(unexpanded) = large::read_call(host, target, &own.into()).await
@@ -147,10 +155,26 @@ impl References {
     }
 
     /// Whether the request is for a background response that will be stored.
-    pub(crate) fn is_stored_background(&self, store: &ResponseStore, caller: &Caller) -> bool {
-        self.background.is_some()
-            && self.expansion.as_ref().is_some_and(|one| one.store)
-            && expand::stores_responses(store, caller)
+    pub(crate) fn is_stored_background(&self) -> bool {
+        self.background.is_some() && self.expansion.as_ref().is_some_and(|one| one.store)
+    }
+
+    /// Refuses a request whose response, or the ids in it, could not be stored.
+    async fn check_room(&self, store: &ResponseStore, caller: &Caller) -> Result<(), Rejection> {
+        let stored = self.expansion.as_ref().filter(|one| one.store);
+        let turn = stored.map(|one| Demand::Turn(one.input_bytes()));
+        let ids = (self.ids.creates || self.background.is_some()).then_some(Demand::Ids);
+        // Any other response goes to disk while the bucket is down.
+        if stored.is_some_and(|one| one.is_store_explicit || self.background.is_some()) {
+            store.check_bucket().map_err(|error| Rejection::from(error).with_param(expand::STORE))?;
+        }
+        for demand in [turn, ids].into_iter().flatten() {
+            store.loaded().await;
+            store
+                .check_room(&caller.principal().tenant_id, demand)
+                .inspect_err(|_full| store.metrics.count("full"))?;
+        }
+        Ok(())
     }
 
     /// `caller` within the residency of the stored items that the request uses, if they have one.
@@ -206,14 +230,18 @@ impl References {
     pub(crate) async fn authorize(
         self,
         store: &Arc<ResponseStore>,
-        CallRequest { caller, details, .. }: &mut CallRequest,
+        CallRequest { arrival, caller, details }: &mut CallRequest,
         call: &ParsedCall,
     ) -> Result<Option<Arc<ResponseRecorder>>, Rejection> {
         details.has_stored_state = self.has_stored_state();
-        let Self { ids, expansion, .. } = self;
-        if expansion.is_none() && ids.is_empty() {
+        if self.expansion.is_none() && self.ids.is_empty() {
             return Ok(None);
         }
+        // A resumed response was acknowledged before.
+        if arrival.resumption().is_none() {
+            Box::pin(self.check_room(store, caller)).await?;
+        }
+        let Self { ids, expansion, .. } = self;
         let granted = Box::pin(ownership::check(&ids, store, caller, call)).await?;
         let residency = expansion.as_ref().map_or_else(Residency::default, |one| one.residency.clone());
         caller.restrict(&residency, granted);

@@ -1,9 +1,12 @@
 //! The response store: the turns of Responses API conversations, and the ids that providers have given to tenants.
 //!
-//! Records are held in memory, by tenant, and written to the region's bucket, or else to disk in the background. A
-//! record that this edge lacks is read from the bucket, or requested from other edges within the caller's residency.
+//! A record is written to the region's bucket, or else to disk, before a client learns of it. Memory has an index of the
+//! disk and a cache. A record that this edge lacks is read from the bucket, or requested from other edges within the
+//! caller's residency.
 
 pub(crate) mod bucket;
+pub(crate) mod capacity;
+mod catch_up;
 mod deletions;
 pub(crate) mod disk;
 pub(crate) mod durability;
@@ -14,17 +17,18 @@ pub(crate) mod remote;
 pub(crate) mod sealed;
 pub(crate) mod storage;
 mod table;
+mod writer;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, TenantId};
+use base::{Feature, Name, TenantId, TenantName};
 use egress::{Egress, MemoryBudget};
 use runtime::{Lock, StopToken};
 use telemetry::metrics::StoreMetrics;
-use tokio::sync::{Mutex, Notify, watch};
-use wire::responses::StoreRecord;
+use tokio::sync::{mpsc, watch};
+use wire::responses::{StoreRecord, UpstreamCopy};
 use wire::stored::ObjectOwner;
 
 use crate::config::{Config, ResponsesConfig};
@@ -32,25 +36,32 @@ use crate::pipeline::context::NodeContext;
 use crate::snapshot::SnapshotStore;
 use bucket::Bucket;
 use bucket::records::BucketRecords;
-use deletions::Deletions;
+use capacity::DiskState;
+use deletions::MissedDeletions;
 use disk::RecordFiles;
 use peers::PeerEdges;
 use quota::LookupQuota;
-use table::{RecordTable, TableLimits};
+use table::RecordTable;
 
 pub(super) use dialect::view::ids::MAX_ID_BYTES;
 
-/// Bytes of the records of provider ids, in total and per tenant. They have their own limits, so that prompts do not
-/// evict them.
-const ID_BYTES: (usize, usize) = (128 << 20, 64 << 20);
-
-/// Changes are collected for this long before they are written.
-const WRITE_DELAY: Duration = Duration::from_millis(200);
+/// Bytes of the cache, in total and per tenant.
+const CACHE_BYTES: (usize, usize) = (256 << 20, 128 << 20);
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The interval at which other edges are observed, and failed writes and deletions are repeated.
 const TICK: Duration = Duration::from_secs(1);
+
+/// How far the store has started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Loading,
+    /// The records of the earlier process are loaded.
+    Loaded,
+    /// The other edges have been asked what was deleted since.
+    Current,
+}
 
 /// One edge's stored responses and provider ids.
 #[derive(Debug)]
@@ -62,17 +73,22 @@ pub(crate) struct ResponseStore {
     shared: Option<BucketRecords>,
     /// The edges of other regions whose last reply covered their region's bucket.
     bucket_edges: Lock<BTreeSet<Name>>,
-    deletions: Lock<Deletions>,
+    missed_deletions: Lock<MissedDeletions>,
     /// Memory budget for the replies that edges exchange.
     reply_memory: MemoryBudget,
     pub(crate) config: ResponsesConfig,
     pub(crate) metrics: StoreMetrics,
     turns: Lock<RecordTable>,
     ids: Lock<RecordTable>,
-    /// Locked while files are loaded or written.
-    files: Mutex<RecordFiles>,
-    changed: Notify,
-    is_loaded: watch::Sender<bool>,
+    tombstones: Lock<RecordTable>,
+    /// Whole records that were used lately. The disk, the bucket or another edge has each.
+    cache: Lock<RecordTable>,
+    files: RecordFiles,
+    disk: Lock<DiskState>,
+    commits: mpsc::UnboundedSender<writer::Commit>,
+    stage: watch::Sender<Stage>,
+    /// The upstreams' copies of the responses that were erased from this edge.
+    erased_copies: Lock<Vec<(TenantName, UpstreamCopy)>>,
     unowned: Lock<lookup::UnownedIds>,
     quota: Lock<LookupQuota>,
 }
@@ -91,10 +107,9 @@ impl ResponseStore {
         let host = &node.host;
         let config = settings.responses;
         let metrics = node.metrics.store.clone();
-        let table = |kind, (total, per_tenant)| {
-            let limits = TableLimits { total, per_tenant, retention: config.retention };
-            Lock::new(RecordTable::new(kind, limits, metrics.clone()))
-        };
+        let table =
+            |kind| Lock::new(RecordTable::new(kind, config.retention, config.persist, metrics.clone()));
+        let (commits, requests) = mpsc::unbounded_channel();
         let identity = peers.links.endpoint().identity();
         let bucket =
             settings.bucket.as_ref().map(|one| Arc::new(Bucket::new(node, one, &identity.mesh, egress)));
@@ -105,15 +120,19 @@ impl ResponseStore {
             bucket,
             shared: shared.map(|bucket| BucketRecords::new(bucket, config.retention)),
             bucket_edges: Lock::default(),
-            deletions: Lock::default(),
+            missed_deletions: Lock::default(),
             reply_memory,
             config,
-            turns: table("responses", (config.stored_bytes, config.tenant_bytes)),
-            ids: table("ids", ID_BYTES),
+            turns: table("responses"),
+            ids: table("ids"),
+            tombstones: table("deletions"),
+            cache: Lock::new(RecordTable::cache(CACHE_BYTES, config.retention, metrics.clone())),
             metrics,
-            files: Mutex::new(RecordFiles::new(host, &settings.data)),
-            changed: Notify::new(),
-            is_loaded: watch::Sender::new(false),
+            files: RecordFiles::new(host, &settings.data),
+            disk: Lock::default(),
+            commits,
+            stage: watch::Sender::new(Stage::Loading),
+            erased_copies: Lock::default(),
             unowned: Lock::new(lookup::UnownedIds::with_capacity(lookup::MAX_UNOWNED_IDS)),
             quota: Lock::default(),
         });
@@ -123,32 +142,20 @@ impl ResponseStore {
             tokio::select! {
                 biased;
                 () = stop.requested() => {}
-                () = store.maintain(&snapshots) => {}
+                () = Box::pin(store.maintain(&snapshots, requests)) => {}
                 () = Box::pin(store.maintain_bucket()) => {}
                 () = Box::pin(remote::follow_peers(&store)) => {}
+                () = Box::pin(catch_up::run(&store)) => {}
             }
         }));
         started
     }
 
-    /// Adds a record. Returns false if responses are not stored here, or if it exceeds its tenant's limit.
-    pub(crate) fn insert(&self, record: Arc<StoreRecord>) -> bool {
-        if record.turn.is_some() && !self.config.store {
-            return false;
-        }
-        let number = self.node.host.random_u128();
-        let now = self.node.host.wall();
-        let is_stored = self.table_of(&record).lock().insert(number, record, now);
-        self.metrics.count(if is_stored { "stored" } else { "too_large" });
-        self.changed.notify_one();
-        is_stored
-    }
-
-    /// The owner's record with this id at this edge. Counts as a use.
+    /// The owner's record with this id at this edge, or only its head. Counts as a use.
     pub(crate) fn get(&self, owner: &ObjectOwner, id: &str) -> Option<Arc<StoreRecord>> {
         let now = self.node.host.wall();
-        let record =
-            [&self.turns, &self.ids].into_iter().find_map(|table| table.lock().get(owner, id, now))?;
+        let found = self.tables().map(|table| table.lock().get(owner, id, now));
+        let record = found.into_iter().flatten().next()?;
         if let Some(shared) = &self.shared {
             shared.record_use(&record, now);
         }
@@ -157,92 +164,68 @@ impl ResponseStore {
 
     /// Whether anyone in the tenant has a record with this id at this edge.
     pub(crate) fn contains(&self, tenant: &TenantId, id: &str) -> bool {
-        [&self.turns, &self.ids].into_iter().any(|table| table.lock().contains(tenant, id))
+        self.tables().into_iter().any(|table| {
+            table
+                .lock()
+                .peek(&tenant.name, id)
+                .is_some_and(|(_, entry, _)| entry.record.tenant_id() == *tenant)
+        })
+    }
+
+    /// The `owner` of a new record. Edges below level 3 could not read one.
+    pub(crate) fn stored_owner(&self, owner: &ObjectOwner) -> Option<ObjectOwner> {
+        let is_readable = self.node.host.formats().supports(Feature::TenantGenerations);
+        (is_readable || owner.tenant.generation != 0).then(|| owner.clone())
     }
 
     /// Removes the records of the tenants that are deleted.
     pub(crate) async fn erase(&self, is_deleted: &(dyn Fn(&TenantId) -> bool + Sync)) {
-        self.loaded().await;
-        [&self.turns, &self.ids].into_iter().for_each(|table| table.lock().erase(is_deleted));
-        self.changed.notify_one();
-    }
-
-    /// Writes all changes so far to disk.
-    pub(crate) async fn flush(&self) {
-        let mut files = self.files.lock().await;
-        let changes = [&self.turns, &self.ids].map(|table| table.lock().take_changes());
-        // Files of an earlier process are removed even if nothing is saved now.
-        let changes = changes.into_iter().flatten();
-        let changes: Vec<_> = changes.filter(|(_, record)| self.config.persist || record.is_none()).collect();
-        if let Err(error) = files.apply(changes).await {
-            self.metrics.count("disk_error");
-            tracing::warn!(%error, "cannot save stored responses; a restart will lose some");
+        self.reach(Stage::Loaded).await;
+        for table in [&self.turns, &self.ids] {
+            let erased = table.lock().erase(is_deleted);
+            self.erased_copies.lock().extend(erased.iter().filter_map(|record| copy_of(record)));
         }
-    }
-
-    /// Deletes a response, or the record of its ids, from memory and disk. Returns whether this edge had it.
-    async fn delete(&self, owner: &ObjectOwner, id: &str) -> bool {
-        self.loaded().await;
-        let now = self.node.host.wall();
-        self.deletions.lock().add(owner, id, now, BTreeSet::new());
-        let existed =
-            [&self.turns, &self.ids].map(|table| table.lock().delete(owner, id, now)).contains(&true);
-        if existed {
-            self.changed.notify_one();
+        for table in [&self.tombstones, &self.cache] {
+            table.lock().erase(is_deleted);
         }
-        existed
+        self.flush().await;
     }
 
-    fn is_deleted(&self, record: &StoreRecord) -> bool {
-        self.deletions.lock().covers(record)
+    /// Takes the upstreams' copies of the responses that were erased without a client's request.
+    pub(crate) fn take_erased_copies(&self) -> Vec<(TenantName, UpstreamCopy)> {
+        let mut copies = std::mem::take(&mut *self.erased_copies.lock());
+        self.bucket.iter().for_each(|bucket| copies.append(&mut bucket.erased_copies.lock()));
+        copies
+    }
+
+    /// Waits until the store can answer for what an earlier process has left.
+    pub(crate) async fn loaded(&self) {
+        self.reach(Stage::Current).await;
+    }
+
+    async fn reach(&self, stage: Stage) {
+        drop(self.stage.subscribe().wait_for(|reached| *reached >= stage).await);
     }
 
     /// The first of `ids` that someone else owns at this edge.
     fn foreign<'a>(&self, owner: &ObjectOwner, ids: &'a [String]) -> Option<&'a String> {
-        ids.iter().find(|id| self.ids.lock().belongs_to_another(owner, id))
-    }
-
-    /// Waits until the records of the earlier process are loaded.
-    async fn loaded(&self) {
-        drop(self.is_loaded.subscribe().wait_for(|is_loaded| *is_loaded).await);
-    }
-
-    const fn table_of(&self, record: &StoreRecord) -> &Lock<RecordTable> {
-        if record.turn.is_some() { &self.turns } else { &self.ids }
-    }
-
-    async fn maintain(&self, snapshots: &SnapshotStore) {
-        self.load().await;
-        let mut next_sweep = self.node.host.now();
-        loop {
-            if self.node.host.now() >= next_sweep {
-                self.sweep(snapshots);
-                next_sweep = self.node.host.now() + SWEEP_INTERVAL;
-            }
-            self.flush().await;
-            if self
-                .node
-                .host
-                .timeout(next_sweep.since(self.node.host.now()), self.changed.notified())
-                .await
-                .is_ok()
-            {
-                self.node.host.sleep(WRITE_DELAY).await;
-            }
-        }
-    }
-
-    async fn load(&self) {
-        let restore = |number, record: StoreRecord| {
-            let is_wanted = self.config.persist && (self.config.store || record.turn.is_none());
-            is_wanted && self.table_of(&record).lock().restore(number, Arc::new(record))
+        let is_foreign = |id: &&String| {
+            [&self.ids, &self.cache].into_iter().any(|table| table.lock().belongs_to_another(owner, id))
         };
-        if let Err(error) = self.files.lock().await.load(restore).await {
-            self.metrics.count("disk_error");
-            tracing::warn!(%error, "cannot load stored responses");
+        ids.iter().find(is_foreign)
+    }
+
+    /// The tables that a lookup reads, the one with whole records first.
+    const fn tables(&self) -> [&Lock<RecordTable>; 3] {
+        [&self.cache, &self.turns, &self.ids]
+    }
+
+    fn table_of(&self, record: &StoreRecord) -> &Lock<RecordTable> {
+        match (&record.turn, deletions::deleted_id(record)) {
+            (Some(_turn), _) => &self.turns,
+            (None, Some(_id)) => &self.tombstones,
+            (None, None) => &self.ids,
         }
-        self.turns.lock().inherit_uses();
-        self.is_loaded.send_replace(true);
     }
 
     /// Removes expired records, and those of tenants that have opted out or may no longer use this region.
@@ -250,13 +233,27 @@ impl ResponseStore {
         let snapshot = snapshots.load();
         let now = self.node.host.retention_wall();
         self.quota.lock().sweep(self.node.host.now());
-        for (table, has_prompts) in [(&self.turns, true), (&self.ids, false)] {
-            table.lock().sweep(now, |name| {
-                snapshot.catalog().tenants.get(name).is_none_or(|tenant| {
-                    tenant.steering.residency.allows(snapshots.home())
-                        && !(has_prompts && tenant.storage.discards_responses)
-                })
-            });
+        let is_allowed = |name: &TenantName, has_prompts: bool| {
+            snapshot.catalog().tenants.get(name).is_none_or(|tenant| {
+                tenant.steering.residency.allows(snapshots.home())
+                    && !(has_prompts && tenant.storage.discards_responses)
+            })
+        };
+        let erased = self.turns.lock().sweep(now, |name| is_allowed(name, true));
+        self.erased_copies.lock().extend(erased.iter().filter_map(|record| copy_of(record)));
+        for (table, has_prompts) in [(&self.cache, true), (&self.ids, false), (&self.tombstones, false)] {
+            table.lock().sweep(now, |name| is_allowed(name, has_prompts));
         }
     }
+}
+
+/// The tenant of a record, and the copy of its response at an upstream. Before level 5, a record names that upstream
+/// only if its model has no other.
+pub(crate) fn copy_of(record: &StoreRecord) -> Option<(TenantName, UpstreamCopy)> {
+    let copy = record.copy.as_deref().cloned().or_else(|| {
+        let model = record.turn.as_ref()?.held_by.clone()?;
+        let holder = wire::call::SessionOwner::Provider(None);
+        Some(UpstreamCopy { id: record.ids.first()?.clone(), model, provider: None, holder })
+    });
+    Some((record.tenant.clone(), copy?))
 }

@@ -127,7 +127,7 @@ async fn input_items_are_listed_in_pages() {
 }
 
 #[tokio::test]
-async fn the_store_and_its_chains_are_bounded() {
+async fn a_full_store_refuses_its_tenant_before_any_call_and_chains_are_bounded() {
     let mesh = Mesh::start().await;
     let limit =
         |config: &mut Config| (config.responses.tenant_bytes, config.responses.chain_length) = (100_000, 2);
@@ -135,15 +135,21 @@ async fn the_store_and_its_chains_are_bounded() {
     let own = edge.caller();
     let other = edge.caller().with_key(OTHER);
     let kept = respond(&other, json!({"input": "small"})).await.json();
-    let mut large = Vec::new();
-    for _turn in 0..3 {
-        large.push(respond(&own, json!({"input": "x".repeat(40_000)})).await.json());
+    let large = json!({"input": "x".repeat(40_000)});
+    let stored = [respond(&own, large.clone()).await.json(), respond(&own, large.clone()).await.json()];
+    let refused = respond(&own, large.clone()).await;
+    assert_eq!((refused.error(), mesh.server.requests().len()), ((503, "storage_unavailable".into()), 3));
+    assert!(refused.text().contains("`tenant_bytes`"), "{}", refused.text());
+    assert_eq!(respond(&own, json!({"input": large["input"], "store": false})).await.status, 200);
+    for response in &stored {
+        assert_eq!(&send(&own, Method::GET, &path(response)).await.json(), response);
     }
-    assert_eq!(follow(&own, &large[0], "hi").await.error().1, "previous_response_not_found");
-    assert_eq!(follow(&own, &large[2], &"x".repeat(40_000)).await.error(), (413, "body_too_large".into()));
+    assert_eq!(follow(&own, &stored[1], &"x".repeat(40_000)).await.error(), (413, "body_too_large".into()));
     let metrics = send(&own, Method::GET, "/metrics").await.text();
-    assert!(metrics.contains(r#"portolan_store_evictions_total{reason="tenant_full"} 1"#), "{metrics}");
+    assert!(metrics.contains(r#"portolan_store_events_total{event="full"} 1"#), "{metrics}");
     assert!(metrics.contains(r#"portolan_store_records{kind="responses"} 3"#));
+    assert_eq!(send(&own, Method::DELETE, &path(&stored[0])).await.status, 200);
+    assert_eq!(respond(&own, large).await.status, 200);
 
     let second = follow(&other, &kept, "two").await.json();
     let third = follow(&other, &second, "three").await.json();
@@ -260,13 +266,16 @@ async fn responses_survive_a_restart_unless_they_were_deleted_or_damaged() {
     let mesh = Mesh::start().await;
     let data = tempfile::tempdir().unwrap();
     let mut edge = mesh.edge("here", "", |config| config.data = data.path().join("before")).await;
-    let first = respond(&edge.caller(), json!({"input": "one"})).await.json();
+    let long = "x".repeat(40_000);
+    let first = respond(&edge.caller(), json!({"input": long})).await.json();
     let deleted = respond(&edge.caller(), json!({"input": "gone"})).await.json();
     let disk = edge.host.disk().clone();
-    let files = async |dir: &Path| disk.list(dir).await.unwrap_or_default().len();
+    let files = async |dir: &Path| {
+        disk.list(dir).await.unwrap().iter().filter(|name| name.ends_with(".record")).count()
+    };
     let before = data.path().join("before/responses");
     let after = data.path().join("after/responses");
-    until(async || (files(&before).await == 2).then_some(())).await;
+    assert_eq!(files(&before).await, 2);
     let second = follow(&edge.caller(), &first, "two").await.json();
     send(&edge.caller(), Method::DELETE, &path(&deleted)).await;
     edge.draining.stop();
@@ -278,9 +287,53 @@ async fn responses_survive_a_restart_unless_they_were_deleted_or_damaged() {
     runtime::write_atomic(&*disk, &after.join("0a.record"), "damaged".into()).await.unwrap();
     let edge = mesh.edge("here", "", |config| config.data = data.path().join("after")).await;
     assert_eq!(send(&edge.caller(), Method::GET, &path(&deleted)).await.status, 404);
-    assert_eq!(files(&after).await, 2);
+    assert_eq!(files(&after).await, 3, "two responses and a tombstone");
     follow(&edge.caller(), &second, "three").await;
-    assert_eq!(mesh.last_texts(), ["one", "hello", "two", "hello", "three"]);
+    assert_eq!(mesh.last_texts(), [&long, "hello", "two", "hello", "three"]);
+}
+
+#[tokio::test]
+async fn a_response_that_cannot_be_written_is_not_acknowledged_and_the_next_is_refused_before_any_call() {
+    let mesh = Mesh::start().await;
+    for stream in [false, true] {
+        let data = tempfile::tempdir().unwrap();
+        let edge = mesh.edge("here", "", |config| config.data = data.path().to_owned()).await;
+        assert_eq!(send(&edge.caller(), Method::GET, "/v1/responses/resp_none").await.status, 404);
+        let obstacle = data.path().join("responses");
+        runtime::write_atomic(&**edge.host.disk(), &obstacle, "no directory".into()).await.unwrap();
+        mesh.server.does(if stream { Behaviour::Words(&["streamed"]) } else { Behaviour::Complete });
+        let failed = respond(&edge.caller(), json!({"input": "one", "stream": stream})).await.text();
+        assert!(
+            failed.contains("cannot store the response") && !failed.contains("response.completed"),
+            "{failed}"
+        );
+
+        mesh.server.does(Behaviour::Complete);
+        let calls = mesh.server.requests().len();
+        let refused = respond(&edge.caller(), json!({"input": "two"})).await;
+        assert_eq!(
+            (refused.error().1.as_str(), mesh.server.requests().len()),
+            ("storage_unavailable", calls)
+        );
+        assert_eq!(respond(&edge.caller(), json!({"input": "two", "store": false})).await.status, 200);
+        edge.host.disk().remove(&obstacle).await.unwrap();
+        until(async || (respond(&edge.caller(), json!({"input": "two"})).await.status == 200).then_some(()))
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_tenant_with_too_many_provider_ids_is_refused_new_ones_and_keeps_the_others() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "", |config| config.responses.tenant_bytes = 2_048).await;
+    mesh.server.does(Behaviour::Fail(200, SPOKEN));
+    let speak = json!({"model": "m", "modalities": ["text", "audio"], "messages": [{"role": "user", "content": "hi"}]});
+    for status in [200, 503] {
+        assert_eq!(edge.caller().chat(speak.to_string()).await.status, status);
+    }
+    let again = json!({"model": "m", "messages": [{"role": "assistant", "audio": {"id": "audio_1"}}]});
+    assert_eq!(edge.caller().chat(again.to_string()).await.status, 200);
+    assert_eq!(edge.caller().with_key(OTHER).chat(speak.to_string()).await.status, 200);
 }
 
 #[tokio::test]
@@ -370,23 +423,26 @@ async fn the_upstream_that_has_a_response_is_sent_its_id_and_any_other_the_histo
 }
 
 #[tokio::test]
-async fn a_tenant_that_has_opted_out_still_uses_what_the_upstream_stores() {
+async fn what_the_gateway_may_not_store_is_not_stored_at_the_upstream() {
     let mesh = Mesh::start().await;
-    let edge = mesh.edge("here", "store_responses: false", |_| {}).await;
+    let off = mesh.edge("here", "", |config| config.responses.store = false).await;
+    let opted_out = mesh.edge("here/2", "store_responses: false", |_| {}).await;
     mesh.server.does(Behaviour::Fail(200, NATIVE));
-    respond(&edge.caller(), json!({"model": "native", "input": "one"})).await;
-    let input = json!([{"type": "item_reference", "id": "rs_1"}, {"role": "user", "content": "two"}]);
-    let next = json!({"model": "native", "input": input, "previous_response_id": "resp_1"});
-    assert_eq!(respond(&edge.caller().with_key(OTHER), next.clone()).await.status, 400);
-    assert_eq!(respond(&edge.caller(), next.clone()).await.status, 200);
-    let sent = mesh.server.requests().pop().unwrap();
-    assert_eq!((&sent["previous_response_id"], &sent["input"]), (&json!("resp_1"), &input));
-    assert_eq!(send(&edge.caller(), Method::GET, "/v1/responses/resp_1").await.status, 404);
-    for (key, status) in [(OTHER, 404), ("sk-test", 200), ("sk-test", 404)] {
-        let deleted = send(&edge.caller().with_key(key), Method::DELETE, "/v1/responses/resp_1").await;
-        assert_eq!(deleted.status, status);
+    let sent = async |client: TestClient, body| {
+        assert_eq!(respond(&client, body).await.status, 200);
+        mesh.server.requests().pop().unwrap()["store"].clone()
+    };
+    let plain = json!({"model": "native", "input": "one"});
+    for edge in [&off, &opted_out] {
+        assert_eq!(sent(edge.caller(), plain.clone()).await, false);
+        for store in [json!(true), Value::Null] {
+            assert_eq!(
+                sent(edge.caller(), json!({"model": "native", "input": "one", "store": store})).await,
+                false
+            );
+        }
     }
-    assert_eq!(respond(&edge.caller(), next).await.error().1, "previous_response_not_found");
+    assert_eq!(sent(opted_out.caller().with_key(OTHER), plain).await, Value::Null);
 }
 
 #[tokio::test]

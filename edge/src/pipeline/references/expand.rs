@@ -24,6 +24,7 @@ use crate::pipeline::store::{MAX_ID_BYTES, ResponseStore};
 use crate::rejection::{BUCKET_UNAVAILABLE, Rejection};
 
 pub(super) const PREVIOUS: &str = "previous_response_id";
+pub(super) const STORE: &str = "store";
 
 /// Most items that one request may give by id.
 const MAX_REFERENCES: usize = 8_192;
@@ -47,6 +48,7 @@ pub(super) struct Request {
 pub(super) struct Expansion {
     /// The request's `store`.
     pub(super) store: bool,
+    pub(super) is_store_explicit: bool,
     /// Whether it refers to stored items.
     pub(super) has_references: bool,
     /// The responses that it continues, the oldest first.
@@ -88,12 +90,22 @@ impl Request {
             .then(|| if is_set("stream") { BackgroundMode::Streamed } else { BackgroundMode::Polled })
     }
 
-    /// The body without `background`, and as a stream if it `streams`.
-    pub(super) fn without_background(&self, streams: bool) -> Result<Bytes, Rejection> {
+    /// Whether an upstream would store the response. Any other `store` is false, or invalid.
+    pub(super) fn is_stored(&self) -> bool {
+        member(&self.json, STORE).is_none_or(Value::is_true)
+    }
+
+    /// The body without `background`, as a stream if it `streams`, and with `store: false` if it `is_unstored`.
+    pub(super) fn rewrite(&self, streams: bool, is_unstored: bool) -> Result<Bytes, Rejection> {
         let mut members = RawObject::parse_unique(self.json.body()).ok_or_else(malformed)?;
-        members.remove("background");
+        if self.background().is_some() {
+            members.remove("background");
+        }
         if streams {
             members.set("stream", "true");
+        }
+        if is_unstored {
+            members.set(STORE, "false");
         }
         Ok(members.write())
     }
@@ -115,9 +127,9 @@ impl Request {
             Some(Some(id)) if id.len() > MAX_ID_BYTES => return Err(no_previous(LookupError::NotFound)),
             Some(Some(id)) => lookup.chain(&id).await.map_err(no_previous)?,
         };
-        let stores = json.get("store").map(Value::raw);
         let mut expansion = Expansion {
-            store: stores != Some("false"),
+            store: member(&json, STORE).is_none_or(|store| store.raw() != "false"),
+            is_store_explicit: json.get(STORE).is_some_and(Value::is_true),
             residency: chain.iter().fold(Residency::default(), |all, one| all.intersect(&one.residency)),
             // A turn holds those of its predecessors too.
             confinements: chain.last().map(|last| last.confinements.0.clone()).unwrap_or_default(),
@@ -129,12 +141,6 @@ impl Request {
             losses: Vec::new(),
             unexpanded: None,
         };
-        if stores == Some("true") && !stores_responses(store, caller) {
-            expansion.losses.push(("store".to_owned(), "the gateway does not store your responses"));
-        } else if stores == Some("true") {
-            // A request that merely omits `store` is served, and its response is written when the bucket returns.
-            store.check_bucket().map_err(|error| Rejection::from(error).with_param("store"))?;
-        }
         let is_changed =
             expansion.resolve(&mut lookup, items, caller.shares_providers() || caller.is_end_user()).await?;
         if !is_changed && expansion.chain.is_empty() {
@@ -258,6 +264,11 @@ impl Expansion {
         if !ids.is_empty() {
             lookup.find(ids).await?;
         }
+        for id in
+            items.iter().filter(|item| item.is_bare).filter_map(|item| item.id.as_ref()).collect::<Vec<_>>()
+        {
+            lookup.read(id).await?;
+        }
         let mut is_changed = false;
         let mut outputs = BTreeMap::new();
         for (index, InputItem { json, id, is_bare }) in items.into_iter().enumerate() {
@@ -380,6 +391,8 @@ fn no_previous(error: LookupError) -> Rejection {
         }
         LookupError::Unreachable
         | LookupError::BucketUnavailable
+        | LookupError::DiskFailed
+        | LookupError::TooLarge
         | LookupError::TooLong(_)
         | LookupError::RateLimited(_) => Rejection::from(error).with_param(PREVIOUS),
     }
@@ -397,6 +410,11 @@ impl From<LookupError> for Rejection {
                 "A node that may store this object is unreachable. Retry shortly.",
             ),
             LookupError::BucketUnavailable => std::io::Error::from(BUCKET_UNAVAILABLE).into(),
+            LookupError::DiskFailed => std::io::Error::other(error).into(),
+            LookupError::TooLarge => Self::new(
+                Code::BodyTooLarge,
+                "The stored responses that the request refers to are too large. Start a new conversation from a summary.",
+            ),
             LookupError::RateLimited(wait) => Self::new(
                 Code::RateLimited,
                 "Your tenant has sent too many ids that this node does not store. Retry shortly, and leave out ids that have expired.",

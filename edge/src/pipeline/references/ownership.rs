@@ -37,6 +37,7 @@ pub(super) async fn check(
     if ids.named.is_empty() {
         return Ok(Vec::new());
     }
+    store.loaded().await;
     let owner = caller.owner();
     let is_local = |id: &String| store.get(&owner, id).is_some();
     if !caller.shares_providers() && !caller.is_end_user() {

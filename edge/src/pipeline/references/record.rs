@@ -1,27 +1,30 @@
-//! Stores a response, and the ids that it gives to its tenant, as it passes to the client. Each is stored before the
-//! client receives it, so that an immediate next request finds it.
+//! Stores a response, and the ids that it gives to its tenant, as it passes to the client. Each is durable before
+//! the client receives it. If it cannot be saved, the client gets an error instead.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, OnceLock};
 
 use base::{Feature, ModelName};
 use bytes::Bytes;
-use dialect::ClientApi;
 use dialect::canon::LossReport;
 use dialect::openai::responses::background::FINAL_EVENTS;
 use dialect::view::ids::{MAX_IDS, RequestIds};
+use dialect::{ClientApi, ClientFormat};
 use json::RawObject;
 use json::framing::sse;
 use memchr::memmem;
 use runtime::Lock;
-use wire::responses::{StoreRecord, StoredTurn};
+use wire::responses::{StoreRecord, StoredTurn, UpstreamCopy};
 
 use super::expand::{self, Expansion, GATEWAY_MARK, PREVIOUS};
 use crate::identity::Caller;
 use crate::ingress::event_stream::is_event_stream;
 use crate::ingress::{BodyEnd, ResponseBody, headers};
-use crate::pipeline::settle::CallHook;
+use crate::pipeline::dispatch::copies::responding_upstream;
+use crate::pipeline::settle::{CallHook, OpenCall};
+use crate::pipeline::store::capacity::Demand;
 use crate::pipeline::store::{MAX_ID_BYTES, ResponseStore, sealed};
-use crate::rejection::HandlerResult;
+use crate::rejection::{HandlerResult, Rejection};
 
 /// Records one call's response.
 #[derive(Debug)]
@@ -33,7 +36,11 @@ pub(crate) struct ResponseRecorder {
     expansion: Option<Box<Expansion>>,
     /// The model of the latest attempt.
     model: Lock<Option<ModelName>>,
-    /// The records that must reach the bucket before the client gets more of the response.
+    /// Set, without an id, once an upstream with the Responses API has begun to respond.
+    upstream: Lock<Option<UpstreamCopy>>,
+    /// The upstream's id for a background response, whose client may have got an id of the gateway.
+    pub(crate) upstream_id: OnceLock<String>,
+    /// The records that must be durable before the client gets more of the response.
     unsaved: Lock<Vec<Arc<StoreRecord>>>,
 }
 
@@ -62,6 +69,8 @@ impl ResponseRecorder {
                 ids,
                 expansion,
                 model: Lock::default(),
+                upstream: Lock::default(),
+                upstream_id: OnceLock::new(),
                 unsaved: Lock::default(),
             })
         })
@@ -84,7 +93,7 @@ impl ResponseRecorder {
                 recorder.on_response(&body, true)
             });
             let patched = recording.await?;
-            self.persist().await;
+            self.persist().await.map_err(|_failed| unsaved())?;
             return Ok(match patched {
                 Some(patched) => response.map(|_original| ResponseBody::buffered(patched)),
                 None => response,
@@ -109,18 +118,20 @@ impl ResponseRecorder {
                         .host
                         .compute_if_large(events.len(), move || recorder.on_events(events));
                     let Ok(events) = recording.await else { return BodyEnd::Aborted };
-                    self.persist().await;
+                    if self.persist().await.is_err() {
+                        let form = ClientFormat { api: self.api, ..ClientFormat::default() };
+                        sender.send(unsaved().event(form)).await;
+                        return BodyEnd::Aborted;
+                    }
                     sender.send(events).await;
                 }
             })
         }))
     }
 
-    async fn persist(&self) {
+    async fn persist(&self) -> io::Result<()> {
         let unsaved = std::mem::take(&mut *self.unsaved.lock());
-        for record in unsaved {
-            self.store.persist(record).await;
-        }
+        if unsaved.is_empty() { Ok(()) } else { Box::pin(self.store.save(unsaved)).await }
     }
 
     /// Takes whole events, and returns those to send.
@@ -180,45 +191,58 @@ impl ResponseRecorder {
         let original = response.clone();
         let written = |response: &RawObject<'_>, is_patched: bool| is_patched.then(|| response.write());
         if !expansion.store {
-            if is_final && !id.contains(GATEWAY_MARK) {
+            if is_final
+                && !id.contains(GATEWAY_MARK)
+                && self.store.check_room(&self.caller.principal().tenant_id, Demand::Items).is_ok()
+            {
                 let items = original.elements("output").into_iter().flatten();
                 self.store_ids(items.filter_map(expand::checked_id).take(MAX_IDS));
             }
             return written(&original, is_patched);
         }
-        let stores = expand::stores_responses(&self.store, &self.caller);
         let is_denied = echoed == Some(b"false");
-        if stores && is_denied {
+        if is_denied {
             response.set("store", "true");
         }
-        let patched = written(&response, is_patched || (stores && is_denied));
+        let patched = written(&response, is_patched || is_denied);
         if !is_final {
             return patched;
         }
         let is_at_provider = !id.contains(GATEWAY_MARK) && !is_denied;
+        let copy = self.copy(&id, echoed);
         let items = original.elements("output").into_iter().flatten();
         let items = items
             .filter_map(|item| RawObject::parse_unique(item)?.string("id"))
             .filter(|id| id.len() <= MAX_ID_BYTES);
         let ids: Vec<_> = [id].into_iter().chain(items.take(MAX_IDS)).collect();
-        let turn = stores.then(|| {
-            let response = patched.clone().unwrap_or_else(|| Bytes::copy_from_slice(json));
-            let held_by = self.holder(echoed.is_some()).filter(|_model| is_at_provider);
-            turn(expansion, ids.first(), response, held_by)
-        });
-        let turn = turn.and_then(|turn| match &expansion.placeholders {
+        let response = patched.clone().unwrap_or_else(|| Bytes::copy_from_slice(json));
+        let held_by = self.holder(echoed.is_some()).filter(|_model| is_at_provider);
+        let turn = turn(expansion, ids.first(), response, held_by);
+        let turn = match &expansion.placeholders {
             Some(placeholders) => {
                 sealed::seal(&self.store.node, &self.caller.principal().tenant_id, turn, placeholders)
             }
             None => Some(turn),
-        });
-        if turn.is_some() && self.store(ids.clone(), turn) {
+        };
+        if turn.is_some() {
+            self.store(ids, turn, copy);
             return patched;
         }
         if is_at_provider {
-            self.store(ids, None);
+            self.store(ids, None, copy);
         }
         written(&original, is_patched)
+    }
+
+    /// The upstream's copy of the response `id`, unless the `store` that it has `echoed` shows that there is none. A
+    /// model server must have confirmed that it stores responses.
+    fn copy(&self, id: &str, echoed: Option<&[u8]>) -> Option<UpstreamCopy> {
+        let upstream = self.upstream.lock().clone()?;
+        let is_stored = echoed.map_or(upstream.provider.is_some(), |store| store != b"false");
+        let id = self.upstream_id.get().map_or(id, String::as_str);
+        let is_readable = self.store.node.host.formats().supports(Feature::DurableResponses);
+        (is_stored && is_readable && !id.contains(GATEWAY_MARK))
+            .then(|| UpstreamCopy { id: id.to_owned(), ..upstream })
     }
 
     /// The serving model, if its next request is sure to reach the account or server that has stored the response. A
@@ -247,35 +271,32 @@ impl ResponseRecorder {
             .filter(|id| self.store.get(&owner, id).is_none() && !self.store.contains(&owner.tenant, id))
             .collect();
         if !new.is_empty() {
-            self.store(new, None);
+            self.store(new, None, None);
         }
     }
 
-    fn store(&self, ids: Vec<String>, turn: Option<StoredTurn>) -> bool {
-        let tenant = self.caller.principal().tenant.clone();
-        let residency = self.caller.residency().clone();
-        let owner = self.caller.owner();
-        // Edges of earlier releases could not read the record.
-        let has_owner = self.store.node.host.formats().supports(Feature::TenantGenerations)
-            || owner.tenant.generation != 0;
-        let expansion = self.expansion.as_ref().filter(|_expansion| has_owner);
-        let record = Arc::new(StoreRecord {
-            tenant,
-            residency,
+    fn store(&self, ids: Vec<String>, turn: Option<StoredTurn>, copy: Option<UpstreamCopy>) {
+        let owner = self.store.stored_owner(&self.caller.owner());
+        let expansion = self.expansion.as_ref().filter(|_expansion| owner.is_some());
+        self.unsaved.lock().push(Arc::new(StoreRecord {
+            tenant: self.caller.principal().tenant.clone(),
+            residency: self.caller.residency().clone(),
             created: self.store.node.host.wall(),
             ids,
             turn,
-            owner: has_owner.then_some(owner).into(),
+            owner: owner.into(),
             confinements: expansion.map(|one| one.confinements.clone()).unwrap_or_default().into(),
             runner: None.into(),
-        });
-        let is_stored = self.store.insert(Arc::clone(&record));
-        self.unsaved.lock().extend(is_stored.then_some(record));
-        is_stored
+            copy: copy.map(Box::new).into(),
+        }));
     }
 }
 
 impl CallHook for ResponseRecorder {
+    fn on_response_started(&self, open: &OpenCall) {
+        *self.upstream.lock() = responding_upstream(open);
+    }
+
     /// Notes an attempt's model, and adds the unresolved references to its losses.
     fn on_attempt(&self, model: &ModelName, losses: &mut LossReport) {
         *self.model.lock() = Some(model.clone());
@@ -283,6 +304,11 @@ impl CallHook for ResponseRecorder {
             losses.drop(path.as_str(), note);
         }
     }
+}
+
+fn unsaved() -> Rejection {
+    let message = "The model has answered, but this node cannot store the response. Send the request again.";
+    Rejection::new(base::Code::StorageFull, message)
 }
 
 /// The turn to store under `id`. Its items are copied, so that they do not hold on to the request's body.

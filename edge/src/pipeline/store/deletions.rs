@@ -1,91 +1,135 @@
-//! Recent deletions of responses. They keep a copy from coming back, and are repeated to the edges that missed them.
+//! Deletions of responses.
+//!
+//! Every edge keeps a deletion as a *tombstone*: a record that expires like the response would have, and keeps a copy
+//! of it from coming back. An edge that was away fetches the others' tombstones. The deleting edge also repeats its
+//! request to the edges that missed it, which is all that edges below format level 5 get.
 
 use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
 
-use base::{Name, TenantLru, TenantName, WallMs};
+use base::{Name, TenantLru, WallMs};
+use wire::catalog::Residency;
 use wire::responses::StoreRecord;
 use wire::stored::ObjectOwner;
 
-use super::MAX_ID_BYTES;
+use super::ResponseStore;
 
-/// Beyond this many in either table, the tenant with the most loses its oldest.
-const MAX_DELETIONS: usize = 8_192;
+/// The start of a tombstone's id. The rest is the id of the response.
+const PREFIX: &str = "deletion of ";
 
-/// Deletions by tenant and id.
+/// Beyond this many, the tenant with the most loses its oldest.
+const MAX_UNCONFIRMED: usize = 8_192;
+
+/// The deletions that edges have missed, by tenant and id, with those edges.
 #[derive(Debug)]
-pub(super) struct Deletions {
-    recent: TenantLru<String, Deletion>,
-    /// The deletions that edges have missed, with those edges. Confirmed deletions take no room from these.
-    unconfirmed: TenantLru<String, (Deletion, BTreeSet<Name>)>,
+pub(super) struct MissedDeletions(TenantLru<String, (ObjectOwner, BTreeSet<Name>)>);
+
+/// The id that a record deletes, if it is a tombstone.
+pub(super) fn deleted_id(record: &StoreRecord) -> Option<&str> {
+    record.ids.first().filter(|_id| record.turn.is_none())?.strip_prefix(PREFIX)
 }
 
-/// A client's request to delete a response.
-#[derive(Clone, Debug)]
-struct Deletion {
-    owner: ObjectOwner,
-    at: WallMs,
-}
-
-impl Default for Deletions {
-    fn default() -> Self {
-        Self {
-            recent: TenantLru::with_capacity(MAX_DELETIONS),
-            unconfirmed: TenantLru::with_capacity(MAX_DELETIONS),
+impl ResponseStore {
+    /// Durably deletes a response, or the record of its ids. One that this edge lacks gets a tombstone only if it
+    /// `is_known` to exist. Returns whether this edge had it.
+    pub(super) async fn delete(&self, owner: &ObjectOwner, id: &str, is_known: bool) -> io::Result<bool> {
+        let own = self.get(owner, id).filter(|record| record.ids.first().is_some_and(|first| first == id));
+        if own.is_some() || is_known {
+            let now = self.node.host.wall();
+            self.bury(Arc::new(StoreRecord {
+                tenant: owner.tenant.name.clone(),
+                residency: Residency::default(),
+                created: own.as_ref().map_or(now, |record| record.created.max(now)),
+                ids: vec![format!("{PREFIX}{id}")],
+                turn: None,
+                owner: self.stored_owner(owner).into(),
+                confinements: Vec::new().into(),
+                runner: None.into(),
+                copy: None.into(),
+            }));
         }
+        self.commit().await.map(|()| own.is_some())
+    }
+
+    /// Adds a tombstone, and removes what it covers.
+    pub(super) fn bury(&self, tombstone: Arc<StoreRecord>) {
+        for table in self.tables() {
+            let mut table = table.lock();
+            let found = deleted_id(&tombstone).and_then(|id| table.peek(&tombstone.tenant, id));
+            let record = found.map(|(_number, entry, _used)| Arc::clone(&entry.record));
+            if let Some(record) = record.filter(|record| covers(&tombstone, record)) {
+                table.release(&record);
+            }
+        }
+        let created = tombstone.created;
+        self.tombstones.lock().insert(self.node.host.random_u128(), tombstone, created);
+    }
+
+    /// Whether a record was deleted.
+    pub(super) fn is_deleted(&self, record: &StoreRecord) -> bool {
+        let tombstone = record.ids.first().and_then(|id| self.tombstone(&record.tenant, id));
+        tombstone.is_some_and(|tombstone| covers(&tombstone, record))
+    }
+
+    /// Whether `owner` has deleted a response with this id since `time`.
+    pub(crate) fn has_deleted(&self, owner: &ObjectOwner, id: &str, time: WallMs) -> bool {
+        self.tombstone(&owner.tenant.name, id).is_some_and(|one| one.belongs_to(owner) && one.created >= time)
+    }
+
+    fn tombstone(&self, tenant: &base::TenantName, id: &str) -> Option<Arc<StoreRecord>> {
+        let tombstones = self.tombstones.lock();
+        tombstones
+            .peek(tenant, &format!("{PREFIX}{id}"))
+            .map(|(_number, entry, _used)| Arc::clone(&entry.record))
     }
 }
 
-impl Deletions {
-    pub(super) fn add(&mut self, owner: &ObjectOwner, id: &str, at: WallMs, mut missed_by: BTreeSet<Name>) {
-        if id.len() > MAX_ID_BYTES {
-            return;
-        }
+/// A server may give a deleted response's id to a later one.
+fn covers(tombstone: &StoreRecord, record: &StoreRecord) -> bool {
+    let is_own = match &tombstone.owner.0 {
+        Some(owner) => record.belongs_to(owner),
+        None => record.tenant_id() == tombstone.tenant_id(),
+    };
+    is_own
+        && record.ids.first().map(String::as_str) == deleted_id(tombstone)
+        && record.created <= tombstone.created
+}
+
+impl Default for MissedDeletions {
+    fn default() -> Self {
+        Self(TenantLru::with_capacity(MAX_UNCONFIRMED))
+    }
+}
+
+impl MissedDeletions {
+    pub(super) fn add(&mut self, owner: &ObjectOwner, id: &str, mut missed_by: BTreeSet<Name>) {
         let tenant = &owner.tenant.name;
         let id = id.to_owned();
-        let deletion = Deletion { owner: owner.clone(), at };
-        if let Some((_earlier, edges)) = self.unconfirmed.remove(tenant, &id) {
+        if let Some((_owner, edges)) = self.0.remove(tenant, &id) {
             missed_by.extend(edges);
         }
         if !missed_by.is_empty() {
-            self.unconfirmed.put(tenant, id.clone(), (deletion.clone(), missed_by), 1, ());
+            self.0.put(tenant, id, (owner.clone(), missed_by), 1, ());
         }
-        self.recent.put(tenant, id, deletion, 1, ());
-    }
-
-    /// Whether a record was deleted. A server may give its id to a later response.
-    pub(super) fn covers(&self, record: &StoreRecord) -> bool {
-        let Some(id) = record.ids.first() else { return false };
-        self.find(&record.tenant, id)
-            .is_some_and(|one| record.belongs_to(&one.owner) && record.created < one.at)
-    }
-
-    /// Whether `owner` has deleted a response with this id.
-    pub(super) fn contains(&self, owner: &ObjectOwner, id: &str) -> bool {
-        self.find(&owner.tenant.name, id).is_some_and(|one| one.owner == *owner)
-    }
-
-    fn find(&self, tenant: &TenantName, id: &str) -> Option<&Deletion> {
-        let id = id.to_owned();
-        let recent = self.recent.peek(tenant, &id).map(|(one, ())| one);
-        recent.or_else(|| self.unconfirmed.peek(tenant, &id).map(|((one, _edges), ())| one))
     }
 
     /// The edges that have missed a deletion.
     pub(super) fn lagging(&self) -> BTreeSet<Name> {
-        let names: BTreeSet<_> = self.unconfirmed.entries().flat_map(|(_id, (_one, edges))| edges).collect();
+        let names: BTreeSet<_> = self.0.entries().flat_map(|(_id, (_owner, edges))| edges).collect();
         names.into_iter().cloned().collect()
     }
 
     pub(super) fn missed_by(&self, edge: &Name) -> Vec<(ObjectOwner, String)> {
-        let missed = self.unconfirmed.entries().filter(|(_id, (_one, edges))| edges.contains(edge));
-        missed.map(|(id, (one, _edges))| (one.owner.clone(), id.clone())).collect()
+        let missed = self.0.entries().filter(|(_id, (_owner, edges))| edges.contains(edge));
+        missed.map(|(id, (owner, _edges))| (owner.clone(), id.clone())).collect()
     }
 
     pub(super) fn confirm(&mut self, edge: &Name, owner: ObjectOwner, id: String) {
-        let Some((_one, edges)) = self.unconfirmed.peek_mut(&owner.tenant.name, &id) else { return };
+        let Some((_owner, edges)) = self.0.peek_mut(&owner.tenant.name, &id) else { return };
         edges.remove(edge);
         if edges.is_empty() {
-            self.unconfirmed.remove(&owner.tenant.name, &id);
+            self.0.remove(&owner.tenant.name, &id);
         }
     }
 }
@@ -96,24 +140,23 @@ mod tests {
 
     #[test]
     fn other_tenants_deletions_do_not_evict_one_that_an_edge_has_missed() {
-        let mut deletions = Deletions::default();
+        let mut deletions = MissedDeletions::default();
         let away: Name = "away".parse().unwrap();
-        deletions.add(&owner("quiet"), "own", WallMs::from_millis(0), [away.clone()].into());
-        for number in 1..=MAX_DELETIONS as u64 {
-            let at = WallMs::from_millis(number);
-            deletions.add(&owner("loud"), &number.to_string(), at, [away.clone()].into());
+        deletions.add(&owner("quiet"), "own", [away.clone()].into());
+        for number in 1..=MAX_UNCONFIRMED {
+            deletions.add(&owner("loud"), &number.to_string(), [away.clone()].into());
         }
         let missed = deletions.missed_by(&away);
         assert!(missed.contains(&(owner("quiet"), "own".to_owned())));
-        assert_eq!(missed.len(), MAX_DELETIONS);
+        assert_eq!(missed.len(), MAX_UNCONFIRMED);
     }
 
     #[test]
     fn a_deletion_is_repeated_until_every_edge_has_confirmed_it() {
-        let mut deletions = Deletions::default();
+        let mut deletions = MissedDeletions::default();
         let [first, second]: [Name; 2] = ["first", "second"].map(|name| name.parse().unwrap());
-        deletions.add(&owner("acme"), "id", WallMs::default(), [first.clone()].into());
-        deletions.add(&owner("acme"), "id", WallMs::default(), [second.clone()].into());
+        deletions.add(&owner("acme"), "id", [first.clone()].into());
+        deletions.add(&owner("acme"), "id", [second.clone()].into());
         deletions.confirm(&second, owner("acme"), "id".to_owned());
         assert_eq!(deletions.lagging(), [first.clone()].into());
         deletions.confirm(&first, owner("acme"), "id".to_owned());

@@ -1,7 +1,7 @@
 //! Moves records between an edge's response store and the places where they outlive it.
 //!
-//! A new record is *local*: this edge is responsible for it, and has a file for it. Once the bucket or another edge has
-//! it, it is only cached here.
+//! A *local* record is one that this edge is responsible for, and has a file for. Once the bucket or another edge has it,
+//! it is at most cached here.
 
 use std::io;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use wire::stored::ObjectOwner;
 
 use super::bucket::records::{BucketRecords, SavedRecord};
 use super::bucket::{Bucket, in_windows};
+use super::capacity::{Demand, StoreFull};
 use super::{ResponseStore, SWEEP_INTERVAL, TICK, table};
 
 /// The predecessors that a record in the bucket names.
@@ -21,8 +22,11 @@ const MAX_ANCESTORS: usize = 32;
 /// A tenant's records in the bucket are listed once in this many sweeps, unless it writes much.
 const SWEEPS_PER_LISTING: u32 = 10;
 
-/// A newer record is left to the request that has made it.
+/// A newer record is left for a while, because the bucket has just failed to take it.
 const UPLOAD_DELAY: Duration = Duration::from_secs(2);
+
+/// The most bytes of local records that are read at once.
+const MAX_BATCH_BYTES: usize = 32 << 20;
 
 /// A record with the time of its last use.
 pub(crate) type UsedRecord = (Arc<StoreRecord>, WallMs);
@@ -33,68 +37,144 @@ impl ResponseStore {
         self.shared.as_ref().map_or(Ok(()), |shared| shared.bucket.check())
     }
 
-    /// Writes a new record to the bucket, if there is one. After a failure it stays local, and is written later.
-    pub(crate) async fn persist(&self, record: Arc<StoreRecord>) {
-        let Some(shared) = self.shared.as_ref().filter(|_shared| !base::mutant!(ResponseSavedLate)) else {
-            return;
-        };
-        let used = record.created;
-        if Box::pin(self.upload(shared, (record, used))).await.is_err() {
-            self.metrics.count_transfer("bucket_deferred");
+    /// Stores new records in the bucket, or else on disk, from where they reach the bucket later.
+    ///
+    /// # Errors
+    /// They may not survive a crash, so no client may learn of them.
+    pub(crate) async fn save(&self, records: Vec<Arc<StoreRecord>>) -> io::Result<()> {
+        let mut has_local = false;
+        for record in records {
+            let now = record.created;
+            self.metrics.count("stored");
+            if let Some(shared) = self.shared.as_ref().filter(|_shared| !base::mutant!(ResponseSavedLate)) {
+                if Box::pin(self.upload(shared, (Arc::clone(&record), now))).await.is_ok() {
+                    continue;
+                }
+                self.metrics.count_transfer("bucket_deferred");
+            }
+            self.keep(record, now);
+            has_local = true;
         }
+        if has_local { self.commit().await } else { Ok(()) }
     }
 
     /// Writes to the bucket the local records that are at least `min_age` old.
     pub(crate) async fn upload_local(&self, min_age: Duration) -> io::Result<()> {
         let Some(shared) = &self.shared else { return Ok(()) };
-        shared.bucket.check()?;
         let now = self.node.host.wall();
-        let mut due = self.local_records(usize::MAX).await;
-        due.retain(|(record, _used)| now.since(record.created) >= min_age);
-        in_windows(&due, |one| self.upload(shared, one.clone())).await.map(drop)
-    }
-
-    /// Local records of existing tenants, until they have `max_bytes`.
-    pub(crate) async fn local_records(&self, max_bytes: usize) -> Vec<UsedRecord> {
-        self.loaded().await;
-        let mut taken = Vec::new();
-        let mut bytes = 0;
-        for one in [&self.turns, &self.ids] {
-            let locked = one.lock();
-            for (record, used) in locked.local() {
-                if bytes >= max_bytes {
-                    break;
-                }
-                if self.node.snapshots.has_tenant(&record.tenant_id()) {
-                    bytes += table::size(record);
-                    taken.push((Arc::clone(record), used));
-                }
+        let is_due = |record: &StoreRecord| {
+            now.since(record.created) >= min_age && self.node.snapshots.has_tenant(&record.tenant_id())
+        };
+        loop {
+            shared.bucket.check()?;
+            let due = self.local_records(usize::MAX, &is_due).await;
+            if due.is_empty() {
+                return Ok(());
             }
+            in_windows(&due, |one| self.upload(shared, one.clone())).await?;
         }
-        taken
     }
 
     /// Notes that a local record is stored elsewhere now.
     pub(crate) fn release(&self, record: &Arc<StoreRecord>) {
         self.table_of(record).lock().release(record);
-        self.changed.notify_one();
     }
 
-    /// Takes over the records of a stopping edge. Returns false if this edge cannot.
+    /// Takes over the records of a stopping edge, and saves them. Returns false if this edge cannot. A tenant's share
+    /// does not apply, since the records are acknowledged.
     pub(crate) async fn adopt(&self, records: Vec<UsedRecord>) -> bool {
         self.loaded().await;
-        if !self.config.store
-            || records.iter().any(|(one, _used)| !self.node.snapshots.has_tenant(&one.tenant_id()))
-        {
-            return false;
+        let mut bytes = 0;
+        for (record, _used) in &records {
+            bytes += table::size(record);
+            let tenant = record.tenant_id();
+            let demand = if record.turn.is_some() { Demand::Turn(bytes) } else { Demand::Ids };
+            let has_room = matches!(self.check_own_room(&tenant, demand), Ok(()) | Err(StoreFull::Tenant));
+            if !has_room || !self.config.store {
+                return false;
+            }
         }
         for (record, used) in records {
             if !self.is_deleted(&record) {
-                self.table_of(&record).lock().adopt(self.node.host.random_u128(), record, used);
+                self.keep(record, used);
             }
         }
-        self.flush().await;
-        true
+        self.commit().await.is_ok()
+    }
+
+    /// Makes a record local. It is durable after the next commit.
+    pub(super) fn keep(&self, record: Arc<StoreRecord>, used: WallMs) {
+        // Without files, the table keeps the whole record itself.
+        if self.config.persist {
+            self.cache.lock().insert(self.node.host.random_u128(), Arc::clone(&record), used);
+        }
+        self.table_of(&record).lock().insert(self.node.host.random_u128(), record, used);
+    }
+
+    /// Keeps another edge's record if there is room, so that a conversation which goes on here outlives that edge.
+    pub(super) fn keep_copy(&self, record: Arc<StoreRecord>) {
+        if table::is_head(&record) || (record.turn.is_some() && !self.config.store) {
+            return;
+        }
+        self.metrics.count("fetched");
+        let demand = if record.turn.is_some() { Demand::Turn(table::size(&record)) } else { Demand::Ids };
+        match self.check_room(&record.tenant_id(), demand) {
+            Ok(()) => self.keep(record, self.node.host.wall()),
+            Err(_full) => self.remember(&record),
+        }
+    }
+
+    /// Caches a record that is stored elsewhere.
+    pub(super) fn remember(&self, record: &Arc<StoreRecord>) {
+        if self.config.store || record.turn.is_none() {
+            self.cache.lock().insert(self.node.host.random_u128(), Arc::clone(record), self.node.host.wall());
+        }
+    }
+
+    /// The whole record of a head. `None` if it has been removed, or its file is damaged.
+    pub(super) async fn whole(&self, record: Arc<StoreRecord>) -> io::Result<Option<Arc<StoreRecord>>> {
+        if !table::is_head(&record) {
+            return Ok(Some(record));
+        }
+        let Some(number) = self.turns.lock().same(&record) else { return Ok(None) };
+        let read = self.files.record(number).await.inspect_err(|_error| self.metrics.count("disk_error"))?;
+        // A deletion may have overtaken the read.
+        let is_present = self.turns.lock().same(&record).is_some();
+        if read.is_none() && is_present {
+            self.metrics.count("disk_error");
+            self.release(&record);
+        }
+        Ok(read.filter(|_read| is_present).map(Arc::new))
+    }
+
+    /// Local records whose heads are wanted, until they have `max_bytes` or [`MAX_BATCH_BYTES`].
+    pub(crate) async fn local_records(
+        &self,
+        max_bytes: usize,
+        is_wanted: &(dyn Fn(&StoreRecord) -> bool + Sync),
+    ) -> Vec<UsedRecord> {
+        self.loaded().await;
+        let mut heads = Vec::new();
+        let mut bytes = 0;
+        for table in [&self.turns, &self.ids] {
+            let table = table.lock();
+            for (_number, entry) in table.entries() {
+                let record = &entry.record;
+                if bytes >= max_bytes.min(MAX_BATCH_BYTES) {
+                    break;
+                }
+                if is_wanted(record) {
+                    bytes += entry.bytes;
+                    let found = record.ids.first().and_then(|id| table.peek(&record.tenant, id));
+                    heads.push((Arc::clone(record), found.map_or(entry.used, |(_, _, used)| used)));
+                }
+            }
+        }
+        let mut records = Vec::new();
+        for (head, used) in heads {
+            records.extend(self.whole(head).await.ok().flatten().map(|record| (record, used)));
+        }
+        records
     }
 
     pub(crate) async fn flush_uses(&self) {
@@ -113,7 +193,15 @@ impl ResponseStore {
     ) -> io::Result<Vec<Arc<StoreRecord>>> {
         let tenant = &owner.tenant;
         let mut found = Vec::new();
-        if let StoreQuery::Find(ids) = query {
+        let ids = match query {
+            StoreQuery::Find(ids) => ids.as_slice(),
+            StoreQuery::Head(id) => std::slice::from_ref(&id.0),
+            StoreQuery::Chain(_)
+            | StoreQuery::Foreign(_)
+            | StoreQuery::Delete(_)
+            | StoreQuery::Deletions(_) => &[],
+        };
+        if !ids.is_empty() {
             found = shared.find(tenant, &self.uncached(owner, ids), max_bytes).await?;
             shared.drop_expired(tenant, &mut found).await?;
         } else if let StoreQuery::Chain(id) = query {
@@ -122,16 +210,17 @@ impl ResponseStore {
             let ancestors = found.first().map(|one| self.uncached(owner, &one.ancestors)).unwrap_or_default();
             found.extend(shared.find(tenant, &ancestors, max_bytes).await?);
         }
-        let mut records: Vec<_> = found.into_iter().map(|one| one.record).collect();
-        records.retain(|record| record.belongs_to(owner) && !self.is_deleted(record));
-        for record in &records {
-            let number = self.node.host.random_u128();
-            let now = self.node.host.wall();
-            shared.record_use(record, now);
-            self.metrics.count("fetched");
-            if self.config.store || record.turn.is_none() {
-                self.table_of(record).lock().cache(number, Arc::clone(record), now);
+        let mut records = Vec::new();
+        for SavedRecord { record, .. } in found.into_iter().filter(|one| one.record.belongs_to(owner)) {
+            if self.is_deleted(&record) {
+                // Every edge of this region was away when it was deleted.
+                drop(shared.remove(&record).await);
+                continue;
             }
+            shared.record_use(&record, self.node.host.wall());
+            self.metrics.count("fetched");
+            self.remember(&record);
+            records.push(record);
         }
         Ok(records)
     }
@@ -184,11 +273,21 @@ impl ResponseStore {
     }
 
     async fn upload(&self, shared: &BucketRecords, (record, used): UsedRecord) -> io::Result<()> {
-        let ancestors = self.turns.lock().ancestors(&record, MAX_ANCESTORS);
+        let previous = |record: &StoreRecord| record.turn.as_ref()?.previous.clone();
+        let parent = |id: &String| {
+            self.tables()
+                .into_iter()
+                .find_map(|table| previous(&table.lock().peek(&record.tenant, id)?.1.record))
+        };
+        let ancestors = std::iter::successors(previous(&record), parent).take(MAX_ANCESTORS).collect();
         shared.save(SavedRecord { record: Arc::clone(&record), used, ancestors }).await?;
         self.release(&record);
         // A deletion may have overtaken the write.
-        if self.is_deleted(&record) { shared.remove(&record).await } else { Ok(()) }
+        if self.is_deleted(&record) {
+            return shared.remove(&record).await;
+        }
+        self.remember(&record);
+        Ok(())
     }
 
     fn uncached(&self, owner: &ObjectOwner, ids: &[String]) -> Vec<String> {

@@ -15,10 +15,9 @@ use wire::responses::{StoreQuery, StoreRecord, StoreReply, StoreRequest};
 use wire::stored::ObjectOwner;
 
 use super::bucket::records::BucketRecords;
-use super::lookup::LookupError;
+use super::lookup::{LookupError, Requester};
 use super::peers::EdgeSearch;
-use super::{ResponseStore, TICK, table};
-use crate::identity::Caller;
+use super::{ResponseStore, Stage, TICK, catch_up, table};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,9 +35,10 @@ pub(super) type Replies<'a> = EdgeSearch<'a, StoreReply, LookupError>;
 
 impl<'a> Replies<'a> {
     /// Prepares a query to the edges within the caller's residency. An edge that has expired is not asked.
-    pub(super) fn for_query(store: &'a ResponseStore, caller: &Caller, query: StoreQuery) -> Self {
+    pub(super) fn for_query(store: &'a ResponseStore, requester: &Requester, query: StoreQuery) -> Self {
         let is_deletion = matches!(query, StoreQuery::Delete(_));
-        let residency = if is_deletion { &caller.principal().steering.residency } else { caller.residency() };
+        let has_content = !is_deletion && !matches!(query, StoreQuery::Head(_));
+        let residency = if has_content { &requester.residency } else { &requester.tenant_residency };
         let mut edges = store.peers.listed();
         edges.retain(|edge| {
             store.node.host.formats().supports(Feature::SharedResponses) && residency.allows(&edge.region)
@@ -46,7 +46,7 @@ impl<'a> Replies<'a> {
         if !is_deletion {
             skip_redundant(store, &mut edges);
         }
-        let request = Arc::new(request(store, &caller.owner(), query));
+        let request = Arc::new(request(store, &requester.owner, query));
         let has_bucket = store.shared.is_some();
         let mut search = Self::new(&store.node, has_bucket, REMOTE_DELAY);
         for edge in edges {
@@ -102,7 +102,7 @@ pub(super) async fn follow_peers(store: &ResponseStore) {
         store.node.host.sleep(TICK).await;
         let mut heard = store.peers.observe();
         store.bucket_edges.lock().retain(|name| heard.iter().any(|edge| edge.name == *name));
-        let lagging = store.deletions.lock().lagging();
+        let lagging = store.missed_deletions.lock().lagging();
         heard.retain(|edge| lagging.contains(&edge.name));
         let repeats: Vec<_> = heard.iter().map(|edge| repeat_deletions(store, edge)).collect();
         drop(store.node.host.timeout(2 * TICK, futures_util::future::join_all(repeats)).await);
@@ -110,7 +110,7 @@ pub(super) async fn follow_peers(store: &ResponseStore) {
 }
 
 async fn repeat_deletions(store: &ResponseStore, edge: &NodeAddr) {
-    let missed = store.deletions.lock().missed_by(&edge.name);
+    let missed = store.missed_deletions.lock().missed_by(&edge.name);
     for (owner, id) in missed {
         // The edge may have written its copy to the bucket in the meantime.
         let request = StoreRequest {
@@ -121,7 +121,7 @@ async fn repeat_deletions(store: &ResponseStore, edge: &NodeAddr) {
         if reply.is_none_or(|reply| reply.bucket_answered.0 == Some(false)) {
             return;
         }
-        store.deletions.lock().confirm(&edge.name, owner, id);
+        store.missed_deletions.lock().confirm(&edge.name, owner, id);
     }
 }
 
@@ -131,7 +131,7 @@ fn request(store: &ResponseStore, owner: &ObjectOwner, query: StoreQuery) -> Sto
     StoreRequest { tenant: owner.tenant.name.clone(), query, caller, has_bucket }
 }
 
-async fn ask(
+pub(super) async fn ask(
     store: &ResponseStore,
     edge: &NodeAddr,
     request: &StoreRequest,
@@ -160,8 +160,10 @@ pub(crate) async fn serve(
     mut receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
     let request = receiver.receive_request(&RESPONSES).await?;
-    store.loaded().await;
-    let mut answer = Box::pin(answer(store, peer, request)).await;
+    // Two edges that start together must not wait for each other's deletions.
+    let is_catching_up = matches!(request.query, StoreQuery::Deletions(_));
+    store.reach(if is_catching_up { Stage::Loaded } else { Stage::Current }).await;
+    let mut answer = Box::pin(answer(store, peer, request)).await.map_err(|_disk| MeshError::Reset)?;
     // An edge of an earlier level can learn of a bucket's failure only as this edge's.
     if !store.node.host.formats().supports(Feature::BucketStatus)
         && answer.bucket_answered.0.take() == Some(false)
@@ -181,7 +183,7 @@ async fn answer(
     store: &ResponseStore,
     peer: &NodeIdentity,
     StoreRequest { tenant, query, caller, has_bucket }: StoreRequest,
-) -> StoreReply {
+) -> io::Result<StoreReply> {
     let snapshot = store.node.snapshots.load();
     let mut reply = StoreReply::default();
     // Below level 3 neither requests nor records name an app.
@@ -202,16 +204,27 @@ async fn answer(
         store.get(&owner, id).filter(|record| is_allowed && record.residency.allows(&peer.region))
     };
     match query {
-        StoreQuery::Find(ids) => reply.records = within_limit(ids.iter().filter_map(get)),
+        StoreQuery::Find(ids) => reply.records = read(store, ids.iter().filter_map(get).collect()).await?,
         StoreQuery::Chain(id) => {
             let parent = |record: &Arc<StoreRecord>| get(record.turn.as_ref()?.previous.as_ref()?);
-            let chain = std::iter::successors(get(&id), parent);
-            reply.records = within_limit(chain.take(store.config.chain_length as usize));
+            let chain =
+                std::iter::successors(get(&id), parent).take(store.config.chain_length as usize).collect();
+            reply.records = read(store, chain).await?;
+        }
+        StoreQuery::Head(id) => {
+            reply
+                .records
+                .extend(store.get(&owner, &id.0).filter(|_record| is_allowed).map(|one| table::head(&one)));
         }
         StoreQuery::Foreign(ids) => reply.matched = store.foreign(&owner, &ids).cloned().or(in_bucket),
-        StoreQuery::Delete(id) => reply.matched = store.delete(&owner, &id).await.then_some(id).or(in_bucket),
+        StoreQuery::Delete(id) => {
+            // From this level on, the asking edge has found the response first.
+            let is_known = store.node.host.formats().supports(Feature::DurableResponses);
+            reply.matched = store.delete(&owner, &id, is_known).await?.then_some(id).or(in_bucket);
+        }
+        StoreQuery::Deletions(since) => reply.records = catch_up::page(store, &peer.region, since.0),
     }
-    reply
+    Ok(reply)
 }
 
 /// Caches the records that a query asks for, or returns the id that it matches.
@@ -222,7 +235,8 @@ async fn query_bucket(
     query: &StoreQuery,
 ) -> io::Result<Option<String>> {
     match query {
-        StoreQuery::Find(_) | StoreQuery::Chain(_) => {
+        StoreQuery::Deletions(_) => Ok(None),
+        StoreQuery::Find(_) | StoreQuery::Chain(_) | StoreQuery::Head(_) => {
             store.download(shared, owner, query, MAX_REPLY_BYTES).await.map(|_cached| None)
         }
         StoreQuery::Foreign(ids) => shared.foreign(owner, ids).await,
@@ -230,17 +244,19 @@ async fn query_bucket(
     }
 }
 
-/// The first records, each once.
-fn within_limit(records: impl Iterator<Item = Arc<StoreRecord>>) -> Vec<StoreRecord> {
+/// Reads the first records whole, each once.
+async fn read(store: &ResponseStore, records: Vec<Arc<StoreRecord>>) -> io::Result<Vec<StoreRecord>> {
     let mut taken = Vec::new();
     let mut seen = BTreeSet::new();
     let mut bytes = 0;
-    for record in records.filter(|record| seen.insert(record.ids.first().cloned())) {
-        bytes += table::size(&record);
-        taken.push(StoreRecord::clone(&record));
-        if bytes >= MAX_REPLY_BYTES {
-            break;
+    for record in records {
+        if bytes < MAX_REPLY_BYTES
+            && seen.insert(record.ids.first().cloned())
+            && let Some(whole) = store.whole(record).await?
+        {
+            bytes += table::size(&whole);
+            taken.push(Arc::unwrap_or_clone(whole));
         }
     }
-    taken
+    Ok(taken)
 }

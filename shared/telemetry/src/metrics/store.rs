@@ -6,14 +6,13 @@ metrics! {
     /// Metric handles of an edge's response store. Cheap to clone.
     pub struct StoreMetrics {
         bytes: Gauge[kind] = "portolan_store_bytes",
-            "Bytes counted against the limits of the response store, by kind (responses, ids)";
+            "Bytes counted against the limits of the response store, by kind (responses, ids, deletions, cached)";
         records: Gauge[kind] = "portolan_store_records",
-            "Records in the response store, by kind (responses, ids)";
+            "Records in the response store, by kind (responses, ids, deletions, cached)";
         evictions: Counter[reason] = "portolan_store_evictions",
-            "Records evicted from the response store, by reason (`tenant_full`, `edge_full`, `expired`, \
-             `disallowed`)";
+            "Records evicted from the response store, by reason (`expired`, `disallowed`)";
         events: Counter[event] = "portolan_store_events",
-            "Events of the response store, by event (`stored`, `too_large`, `fetched`, \
+            "Events of the response store, by event (`stored`, `full`, `fetched`, \
              `peer_unreachable`, `id_refused`, `disk_error`)";
         background: Counter[event] = "portolan_store_background",
             "Background responses, by event (`started`, `suspended`, `resumed`, `interrupted`)";

@@ -16,9 +16,9 @@ use wire::codec;
 use wire::responses::{BucketRecord, StoreRecord};
 use wire::stored::ObjectOwner;
 
-use super::retention::{Retention, USES};
+use super::retention::{Retention, SIZES, USES};
 use super::{Bucket, WINDOW, tenants};
-use crate::pipeline::store::{storage, table};
+use crate::pipeline::store::{copy_of, storage, table};
 
 /// Records with a turn.
 pub(super) const TURNS: &str = "responses/";
@@ -66,7 +66,7 @@ impl BucketRecords {
         }
         self.bucket.register(&tenant).await?;
         self.bucket.put_all(&objects).await?;
-        self.retention.count_written(&tenant, &objects);
+        self.retention.count(&record, 1);
         Ok(())
     }
 
@@ -138,16 +138,25 @@ impl BucketRecords {
 
     pub(crate) async fn remove(&self, record: &StoreRecord) -> io::Result<()> {
         let keys = record.ids.iter().map(|id| key(kind(record), &record.tenant_id(), id)).collect();
-        remove_keys(&self.bucket, keys).await
+        remove_keys(&self.bucket, keys).await?;
+        self.retention.count(record, -1);
+        Ok(())
     }
 }
 
 /// Removes a tenant's responses, and with `is_total` its other records too.
 pub(super) async fn erase(bucket: &Bucket, tenant: &TenantId, is_total: bool) -> io::Result<()> {
-    for kind in [TURNS, IDS, USES] {
+    for kind in [TURNS, IDS, USES, SIZES] {
         if is_total || kind == TURNS {
             let listed = bucket.list(&tenants::key(kind, tenant, "")).await?;
-            let keys = listed.into_iter().map(|one| one.key).collect();
+            let keys: Vec<_> = listed.into_iter().map(|one| one.key).collect();
+            for window in keys.chunks(WINDOW).filter(|_window| kind == TURNS) {
+                for object in bucket.get_all(window).await?.into_iter().flatten() {
+                    if let Some(BucketRecord::Record { record, .. }) = decode(&object.body) {
+                        bucket.erased_copies.lock().extend(copy_of(&record));
+                    }
+                }
+            }
             remove_keys(bucket, keys).await?;
         }
     }

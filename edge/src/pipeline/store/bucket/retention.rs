@@ -1,21 +1,27 @@
-//! Expiry and eviction of the records in the bucket, both by last use.
+//! Expiry of the records in the bucket by last use, and each tenant's quota.
 //!
 //! A use does not rewrite its record, which could undo a deletion. Each edge instead writes its recent uses to a new
-//! object under `uses/`, and a sweep merges those.
+//! object under `uses/`, and a sweep merges those. A sweep also writes the tenant's bytes under `sizes/`, to which each
+//! edge adds what it has written since.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use base::{TenantId, WallMs};
-use bytes::Bytes;
 use runtime::Lock;
 use wire::responses::StoreRecord;
 
 use super::records::{BucketRecords, IDS, SavedRecord, TURNS, decode, encode, hash, remove_keys};
 use super::{ListedObject, Precondition, tenants, unavailable};
+use crate::pipeline::store::capacity::Demand;
+use crate::pipeline::store::table::{self, Usage};
 
 pub(super) const USES: &str = "uses/";
+pub(super) const SIZES: &str = "sizes/";
+
+/// Beyond this, a tenant's keys are listed in 16 parts, because a listing has a limit.
+const MAX_SINGLE_LISTING_BYTES: u64 = 1 << 30;
 
 /// The least size that an object counts, so that the quota also bounds their number.
 const MIN_ACCOUNTED_BYTES: u64 = 4_096;
@@ -31,21 +37,47 @@ type Uses = BTreeMap<u128, WallMs>;
 pub(super) struct Retention {
     period: Duration,
     uses: Lock<BTreeMap<TenantId, Uses>>,
-    written: Lock<BTreeMap<TenantId, u64>>,
+    sizes: Lock<BTreeMap<TenantId, Sizes>>,
+}
+
+/// A tenant's bytes of responses, and of ids.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sizes {
+    listed: [u64; 2],
+    /// What this edge has written, less what it has deleted, since its own last listing.
+    added: [i64; 2],
+}
+
+impl Sizes {
+    const fn estimate(self) -> [u64; 2] {
+        let [turns, ids] = self.listed;
+        [turns.saturating_add_signed(self.added[0]), ids.saturating_add_signed(self.added[1])]
+    }
 }
 
 impl Retention {
     pub(super) fn new(period: Duration) -> Self {
-        Self { period, uses: Lock::default(), written: Lock::default() }
+        Self { period, uses: Lock::default(), sizes: Lock::default() }
     }
 
-    pub(super) fn count_written(&self, tenant: &TenantId, objects: &[(String, Bytes)]) {
-        let bytes: u64 = objects.iter().map(|(_key, body)| MIN_ACCOUNTED_BYTES.max(body.len() as u64)).sum();
-        *self.written.lock().entry(tenant.clone()).or_default() += bytes;
+    /// Counts a record that was written (`sign` 1) or deleted (-1).
+    pub(super) fn count(&self, record: &StoreRecord, sign: i64) {
+        let aliases = record.ids.len().saturating_sub(1) as u64 * MIN_ACCOUNTED_BYTES;
+        let bytes = aliases + MIN_ACCOUNTED_BYTES.max(table::size(record) as u64);
+        let mut sizes = self.sizes.lock();
+        let [turns, ids] = &mut sizes.entry(record.tenant_id()).or_default().added;
+        *(if record.turn.is_some() { turns } else { ids }) += sign * bytes.cast_signed();
     }
 }
 
 impl BucketRecords {
+    pub(crate) fn has_room(&self, tenant: &TenantId, demand: Demand) -> bool {
+        let [turns, ids] = self.retention.sizes.lock().get(tenant).copied().unwrap_or_default().estimate();
+        let bytes = usize::try_from(if matches!(demand, Demand::Turn(_)) { turns } else { ids });
+        let limit = Usage { records: usize::MAX, bytes: self.bucket.config.response_bytes };
+        demand.fits(Usage { records: 0, bytes: bytes.unwrap_or(usize::MAX) }, limit)
+    }
+
     pub(crate) fn record_use(&self, record: &StoreRecord, now: WallMs) {
         let uses: Vec<_> = record.ids.iter().map(|id| (hash(id), now)).collect();
         self.retention.uses.lock().entry(record.tenant_id()).or_default().extend(uses);
@@ -80,42 +112,65 @@ impl BucketRecords {
         Ok(())
     }
 
-    /// Removes a tenant's expired records and those beyond its quota, if that `is_due`, or if this edge has written
-    /// much since it last did so.
+    /// Reads a tenant's size. If that `is_due`, or if the size may be wrong by enough to matter, also removes its expired
+    /// records and counts the others.
     pub(crate) async fn sweep(&self, tenant: &TenantId, is_due: bool) -> io::Result<()> {
         let limit = self.bucket.config.response_bytes as u64;
-        if !is_due && self.retention.written.lock().get(tenant).is_none_or(|bytes| *bytes < limit / 16) {
+        let key = tenants::key(SIZES, tenant, "");
+        let listed =
+            self.bucket.get(&key).await?.and_then(|object| decode::<Vec<u64>>(&object.body)?.try_into().ok());
+        let before = {
+            let mut all = self.retention.sizes.lock();
+            let sizes = all.entry(tenant.clone()).or_default();
+            sizes.listed = listed.unwrap_or_default();
+            *sizes
+        };
+        let changed = before.added.iter().map(|bytes| bytes.unsigned_abs()).sum::<u64>();
+        let is_tight =
+            before.estimate().iter().chain(&before.listed).any(|bytes| *bytes >= limit - limit / 16);
+        if !is_due && changed < limit / 16 && !(is_tight && changed > 0) {
             return Ok(());
         }
-        self.retention.written.lock().remove(tenant);
         let (uses, sources) = self.read_uses(tenant).await?;
         let mut kept = Uses::new();
-        for kind in [TURNS, IDS] {
-            let listed = self.bucket.list(&tenants::key(kind, tenant, "")).await?;
-            let now = self.bucket.now();
-            let mut bytes = 0_u64;
-            let mut removed = Vec::new();
-            for (used, hash, object) in newest_first(listed, &uses) {
-                bytes = bytes.saturating_add(object.size.max(MIN_ACCOUNTED_BYTES));
-                let is_expired = now.since(used) >= self.retention.period + GRACE;
-                if is_expired || bytes > limit {
-                    self.bucket.node.metrics.store.evicted(if is_expired {
-                        "expired"
-                    } else {
-                        "tenant_full"
-                    });
-                    removed.push(object.key);
-                } else if uses.contains_key(&hash) {
-                    kept.insert(hash, used);
-                }
+        let mut counted = [0; 2];
+        for ((kind, known), bytes) in [TURNS, IDS].into_iter().zip(before.estimate()).zip(&mut counted) {
+            let digits = (0..16).map(|digit| format!("{digit:x}"));
+            let parts = if known > MAX_SINGLE_LISTING_BYTES { digits.collect() } else { vec![String::new()] };
+            for part in parts {
+                *bytes += self.expire(&tenants::key(kind, tenant, &part), &uses, &mut kept).await?;
             }
-            remove_keys(&self.bucket, removed).await?;
+        }
+        if let Some(sizes) = self.retention.sizes.lock().get_mut(tenant) {
+            let added = [sizes.added[0] - before.added[0], sizes.added[1] - before.added[1]];
+            *sizes = Sizes { listed: counted, added };
+        }
+        if counted != before.listed {
+            self.bucket.put(&key, &encode(&self.bucket, &counted.to_vec())?, Precondition::None).await?;
         }
         if sources.len() > 1 || kept.len() < uses.len() {
             self.write_uses(tenant, &kept).await?;
             self.bucket.delete_all(&sources).await?;
         }
         Ok(())
+    }
+
+    /// Removes the expired objects below `prefix`. Returns the bytes of the others, and adds their `uses` to `kept`.
+    async fn expire(&self, prefix: &str, uses: &Uses, kept: &mut Uses) -> io::Result<u64> {
+        let listed = self.bucket.list(prefix).await?;
+        let now = self.bucket.now();
+        let mut bytes = 0_u64;
+        let mut removed = Vec::new();
+        for (used, hash, object) in listed.into_iter().filter_map(|object| with_use(object, uses)) {
+            if now.since(used) >= self.retention.period + GRACE {
+                self.bucket.node.metrics.store.evicted("expired");
+                removed.push(object.key);
+            } else {
+                bytes = bytes.saturating_add(object.size.max(MIN_ACCOUNTED_BYTES));
+                kept.extend(uses.contains_key(&hash).then_some((hash, used)));
+            }
+        }
+        remove_keys(&self.bucket, removed).await.map(|()| bytes)
     }
 
     /// All written uses of a tenant, and the keys that hold them.
@@ -143,13 +198,8 @@ impl BucketRecords {
     }
 }
 
-/// Each object with its last use and the hash in its key.
-fn newest_first(listed: Vec<ListedObject>, uses: &Uses) -> Vec<(WallMs, u128, ListedObject)> {
-    let with_use = |object: ListedObject| {
-        let hash = u128::from_str_radix(object.key.rsplit_once('@')?.1, 16).ok()?;
-        Some((uses.get(&hash).map_or(object.modified, |used| object.modified.max(*used)), hash, object))
-    };
-    let mut all: Vec<_> = listed.into_iter().filter_map(with_use).collect();
-    all.sort_by_key(|(used, ..)| std::cmp::Reverse(*used));
-    all
+/// An object with its last use and the hash in its key.
+fn with_use(object: ListedObject, uses: &Uses) -> Option<(WallMs, u128, ListedObject)> {
+    let hash = u128::from_str_radix(object.key.rsplit_once('@')?.1, 16).ok()?;
+    Some((uses.get(&hash).map_or(object.modified, |used| object.modified.max(*used)), hash, object))
 }

@@ -1,0 +1,113 @@
+//! Decides whether the response store takes more. It is asked before a request is admitted, and the response of an
+//! admitted request is always stored, so the requests in flight can exceed a limit.
+
+use base::disk::DiskSpace;
+use base::{Code, TenantId};
+
+use super::table::Usage;
+use super::{ResponseStore, Stage};
+use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
+
+/// The records of one kind per tenant and per edge. Each takes about 1 KiB of memory.
+const MAX_RECORDS: [usize; 2] = [1_000_000, 2_000_000];
+
+/// The store leaves a twentieth of its disk, but at most this, to receipts and logs.
+const MAX_RESERVE_BYTES: u64 = 2 << 30;
+
+/// What is about to be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Demand {
+    /// A response whose request has this many bytes.
+    Turn(usize),
+    /// The ids of objects at a provider, or of a background response.
+    Ids,
+    /// The ids of items that no provider stores. They get only the first half of the room for ids.
+    Items,
+}
+
+/// The reason why the store takes no more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoreFull {
+    Tenant,
+    Edge,
+    Bucket,
+    DiskFailed,
+}
+
+/// The disk as of the last write.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DiskState {
+    pub(super) space: Option<DiskSpace>,
+    pub(super) has_failed: bool,
+}
+
+impl ResponseStore {
+    /// Fails unless the place for a tenant's new records has room.
+    pub(crate) fn check_room(&self, tenant: &TenantId, demand: Demand) -> Result<(), StoreFull> {
+        match &self.shared {
+            Some(shared) if !shared.has_room(tenant, demand) => Err(StoreFull::Bucket),
+            Some(shared) if shared.bucket.check().is_ok() => Ok(()),
+            _local => self.check_own_room(tenant, demand),
+        }
+    }
+
+    pub(super) fn check_own_room(&self, tenant: &TenantId, demand: Demand) -> Result<(), StoreFull> {
+        let disk = *self.disk.lock();
+        let is_slow = *self.stage.borrow() == Stage::Loading || self.node.host.is_disk_stalled();
+        if disk.has_failed || (self.config.persist && is_slow) {
+            return Err(StoreFull::DiskFailed);
+        }
+        let table = if matches!(demand, Demand::Turn(_)) { &self.turns } else { &self.ids };
+        let [own, all] = table.lock().usage(&tenant.name);
+        // On a small disk, a tenant still leaves half to the others.
+        let capacity = disk.space.map_or(usize::MAX, |space| all.bytes.saturating_add(available(space)));
+        let [own_records, all_records] = MAX_RECORDS;
+        if !demand.fits(all, Usage { records: all_records, bytes: self.config.stored_bytes.min(capacity) }) {
+            return Err(StoreFull::Edge);
+        }
+        let share = Usage { records: own_records, bytes: self.config.tenant_bytes.min(capacity / 2) };
+        if demand.fits(own, share) { Ok(()) } else { Err(StoreFull::Tenant) }
+    }
+}
+
+impl Demand {
+    pub(super) const fn fits(self, used: Usage, limit: Usage) -> bool {
+        match self {
+            Self::Turn(bytes) => {
+                used.records < limit.records && used.bytes.saturating_add(bytes) < limit.bytes
+            }
+            Self::Ids => used.records < limit.records && used.bytes < limit.bytes,
+            Self::Items => used.records < limit.records / 2 && used.bytes < limit.bytes / 2,
+        }
+    }
+}
+
+fn available(space: DiskSpace) -> usize {
+    usize::try_from(space.free.saturating_sub(MAX_RESERVE_BYTES.min(space.size / 20))).unwrap_or(usize::MAX)
+}
+
+impl From<StoreFull> for Rejection {
+    fn from(full: StoreFull) -> Self {
+        let (cause, remedy) = match full {
+            StoreFull::Tenant => (
+                "Your tenant's share of this node's store",
+                "raise `tenant_bytes` in `[responses]`, free disk space or add a bucket",
+            ),
+            StoreFull::Edge => (
+                "This node's store",
+                "raise `stored_bytes` in `[responses]`, free disk space or add a bucket",
+            ),
+            StoreFull::Bucket => {
+                ("Your tenant's share of the bucket", "raise `response_bytes` in `[bucket]`")
+            }
+            StoreFull::DiskFailed => {
+                let message = "This node cannot write responses and ids to its disk. Retry shortly, or send `store: false` and no hosted tool.";
+                return Self::new(Code::StorageFull, message).retry_after(DEFAULT_RETRY_AFTER);
+            }
+        };
+        let message = format!(
+            "{cause} for responses and provider ids is full. Send `store: false`, delete responses, or ask your operator to {remedy}."
+        );
+        Self::new(Code::StorageFull, message).without_retry(None)
+    }
+}
