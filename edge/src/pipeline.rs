@@ -118,8 +118,8 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Box<Arrival>, body: RequestB
             if let CallOrigin::DryRun(dry_run) = &request.arrival.origin {
                 return edge.dispatcher.preview(dry_run, &request, &call, *route, &permit);
             }
-            optional.background =
-                edge.background.prepare(&request, &call, &route, optional.body.take().map(|body| *body));
+            let stored = optional.body.take().map(|body| *body).zip(optional.recorder.clone());
+            optional.background = edge.background.prepare(&request, &call, &route, stored);
             let guard = ResponseGuard::of(optional.policy.as_ref(), &request.arrival);
             // From here on `state` settles and reports the call exactly once, at the latest when it is dropped.
             let (state, headers) = edge.settlement.open(request, &call, *permit, optional.hooks());
@@ -164,7 +164,7 @@ async fn accept(
             return edge.admission.admit_replay(request).await.map(|()| Accepted::Repeat(Box::new(first)));
         }
     }
-    if received.references.is_stored_background(&edge.responses, &request.caller) {
+    if received.references.is_stored_background() {
         optional.body = Some(Box::new(received.content.clone()));
     }
     // A guard's time is not part of the upload, and a replay does not pay for a guard again.

@@ -2,6 +2,7 @@
 //! Each request counts once against the client's limits.
 
 mod background;
+mod erased;
 pub(crate) mod resume;
 
 use std::collections::BTreeSet;

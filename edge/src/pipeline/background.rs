@@ -1,27 +1,32 @@
 //! Background responses of the Responses API.
 //!
 //! Such a response is an ordinary streamed call that a task reads instead of its client. It therefore keeps its hold
-//! and its slots until it ends, and is settled and stored like any other. It never runs again: a stopping edge
-//! [suspends](suspension) it, or else waits for it until the drain times out.
+//! and its slots until it ends, and is settled and stored like any other. It never runs again. One that a
+//! provider runs is [saved](suspension), and another process resumes it. A stopping edge waits for any other until the
+//! drain times out.
 //!
 //! Other edges find it through *locators*, numbered records that never change. One with an even number names a runner,
-//! and the next one, if it exists, states that this runner has suspended the response.
+//! and the next one, if it exists, states that this runner has left the response. The id of [`saved_id`] exists if
+//! a response outlives its runner.
 
+pub(crate) mod claim;
 mod log;
 mod run;
 pub(crate) mod suspension;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Code;
 use egress::MemoryBudget;
-use runtime::{Lock, StopHandle};
+use runtime::{Lock, StopHandle, StopToken};
 use tokio::sync::watch;
 use wire::responses::{BackgroundRunner, StoreRecord};
 use wire::stored::{BackgroundAction, ObjectOwner};
 
+use crate::budget::spool::intents::IntentLog;
 use crate::config::Config;
 use crate::identity::Caller;
 use crate::ingress::ResponseBody;
@@ -31,6 +36,7 @@ use crate::pipeline::store::ResponseStore;
 use crate::pipeline::store::lookup::LookupError;
 use crate::pipeline::store::storage::Storage;
 use crate::rejection::Rejection;
+use claim::SavedJobs;
 use log::EventLog;
 pub(crate) use run::BackgroundRun;
 
@@ -50,8 +56,11 @@ const CANCEL_TIME: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct BackgroundResponses {
     store: Arc<ResponseStore>,
-    /// The place of suspended responses; `None` if no later process would find them.
-    pub(crate) suspended: Option<Storage>,
+    /// `None` if this edge writes nothing that a later process would find.
+    pub(crate) saved: Option<Arc<SavedJobs>>,
+    /// Whether a later process comes for the saved responses after this one has stopped in order.
+    has_successor: bool,
+    intents: IntentLog,
     /// The calls that a drain waits for.
     pending: WaitGroup,
     process: std::sync::OnceLock<u64>,
@@ -66,7 +75,8 @@ pub(crate) struct BackgroundResponses {
 #[derive(Debug)]
 struct Job {
     clearance: Clearance,
-    suspension: Option<Arc<suspension::Suspension>>,
+    /// Signalled once a response that a provider may run is stored and settled.
+    settled: Option<StopToken>,
     cancel: StopHandle,
     log: watch::Sender<EventLog>,
 }
@@ -76,23 +86,32 @@ pub(crate) fn locator_id(id: &str, number: u32) -> String {
     if number == 0 { format!("runner of {id}") } else { format!("runner {number} of {id}") }
 }
 
+/// The id that exists if the response `id` is saved for another process.
+pub(crate) fn saved_id(id: &str) -> String {
+    format!("saved request of {id}")
+}
+
 impl BackgroundResponses {
-    pub(crate) fn new(store: &Arc<ResponseStore>, pending: &WaitGroup, config: &Config) -> Self {
-        let disk = (!config.deregister).then(|| Storage::Disk(store.node.host.clone(), config.data.clone()));
+    pub(crate) fn new(
+        store: &Arc<ResponseStore>,
+        pending: &WaitGroup,
+        intents: &IntentLog,
+        config: &Config,
+    ) -> Self {
+        let disk = || Storage::Disk(store.node.host.clone(), config.data.clone());
+        let storage = store.bucket.clone().map_or_else(disk, Storage::Bucket);
+        let (interrupted, token) = StopHandle::new();
         Self {
-            suspended: store
-                .bucket
-                .clone()
-                .map(Storage::Bucket)
-                .or(disk)
-                .filter(|_storage| store.config.persist),
+            saved: store.config.persist.then(|| Arc::new(SavedJobs::new(store, storage, token))),
+            has_successor: store.bucket.is_some() || !config.deregister,
+            intents: intents.clone(),
             store: Arc::clone(store),
             pending: pending.clone(),
             process: std::sync::OnceLock::new(),
             jobs: Lock::default(),
             running_memory: MemoryBudget::new(EVENT_BYTES),
             ended_memory: MemoryBudget::new(EVENT_BYTES),
-            interrupted: StopHandle::new().0,
+            interrupted,
         }
     }
 
@@ -114,6 +133,7 @@ impl BackgroundResponses {
         let key = (caller.owner(), id);
         let job = self.jobs.lock().get(&key).cloned().ok_or(LookupError::NotFound)?;
         let mut log = job.log.subscribe();
+        let settled = job.settled.clone();
         match action {
             BackgroundAction::Get => {}
             BackgroundAction::Stream(from) => {
@@ -128,20 +148,22 @@ impl BackgroundResponses {
             }
         }
         if action == BackgroundAction::Delete {
+            // The provider must get the cancellation before the deletion.
+            if let Some(settled) = settled {
+                let _settled_or_late =
+                    self.store.node.host.timeout(INTERRUPT_TIMEOUT, settled.requested()).await;
+            }
             self.jobs.lock().remove(&key);
         }
         let response = log.borrow().response();
         Ok(ResponseBody::buffered(response))
     }
 
-    /// Stores a copy of `template` as a locator of the response `id`.
-    pub(crate) async fn add_locator(&self, template: &StoreRecord, id: &str, number: u32) {
+    /// Stores a copy of `template` under `ids`.
+    pub(crate) async fn add_locator(&self, template: &StoreRecord, ids: Vec<String>) -> io::Result<()> {
         let created = self.store.node.host.wall();
-        let locator =
-            Arc::new(StoreRecord { ids: vec![locator_id(id, number)], created, ..template.clone() });
-        if self.store.insert(Arc::clone(&locator)) {
-            self.store.persist(locator).await;
-        }
+        let locator = StoreRecord { ids, created, copy: None.into(), ..template.clone() };
+        Box::pin(self.store.save(vec![Arc::new(locator)])).await
     }
 
     /// Suspends or fails the responses that have outlasted the drain, and waits until they are stored and settled.

@@ -108,7 +108,12 @@ impl Edge {
             retired: tokio::sync::Notify::new(),
             pacer,
             uploads: Uploads::new(&node, config),
-            background: Arc::new(BackgroundResponses::new(&responses, &settlement.pending, config)),
+            background: Arc::new(BackgroundResponses::new(
+                &responses,
+                &settlement.pending,
+                budgets.intents(),
+                config,
+            )),
             responses,
             guardrails: Arc::new(Guardrails::start(&node, &admission, providers, &config.data, stop)),
             idempotency: IdempotencyStore::start(

@@ -211,6 +211,13 @@ impl CallState {
         }
     }
 
+    /// Records the replica that served the current attempt.
+    pub(crate) fn set_replica(&mut self, replica: Option<Name>) {
+        if let Some(open) = &mut self.0 {
+            open.attempts.replica = replica;
+        }
+    }
+
     /// Records the upstream's request id from the `headers` of its response.
     pub(crate) fn set_upstream_request_id(&mut self, headers: &HeaderMap) {
         if let Some(open) = &mut self.0 {
@@ -425,6 +432,7 @@ impl OpenCall {
 
     /// Bills the call, writes its receipt and releases its limits and holds.
     fn settle(mut self: Box<Self>, tail: CallTail, ended: Mono) -> CallCharge {
+        self.hooks.iter().for_each(|hook| hook.on_ending(&tail));
         let (mut bill, risk) = self.bill_segments(&tail, ended).unwrap_or_else(|| {
             let bill = CallBill::of(&self, &tail, ended);
             let risk = self.remaining_risk(&bill, &tail, ended);

@@ -4,11 +4,12 @@
 //! - `once`: the model gets no line of a batch twice, and each line has one result.
 //! - `settled`: a background response runs once, ends alike at every edge, and is charged once.
 //! - `intact`: a damaged object is neither served nor sent to a model.
-//! - `erased`: what is deleted, expired or beyond a quota cannot be read, and leaves the bucket.
-//! - `refused`: what needs an unavailable bucket gets 503, and nothing else fails.
+//! - `erased`: what is deleted or expired cannot be read, and leaves the bucket.
+//! - `refused`: what needs an unavailable bucket or a full store gets 503, and nothing else fails.
 
 mod background;
 pub(super) mod drill;
+mod durability;
 #[cfg(test)]
 mod large_batches;
 
@@ -34,6 +35,9 @@ enum Story {
     Background,
     Restart,
     EarlyStop,
+    Crash(&'static str),
+    PowerLoss,
+    FullReceiver,
     Damage,
     LostResults,
 }
@@ -50,6 +54,10 @@ pub(super) fn play_all(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
         Story::Background,
         Story::Restart,
         Story::EarlyStop,
+        Story::Crash(""),
+        Story::Crash(BUCKET),
+        Story::PowerLoss,
+        Story::FullReceiver,
         Story::Damage,
         Story::LostEdges(Vendor::Google),
         Story::LostResults,
@@ -82,6 +90,9 @@ async fn perform(world: World, story: Story) -> StepResult<Vec<Violation>> {
         Story::Background => Box::pin(background::play(&mut drill)).await,
         Story::Restart => Box::pin(background::restart(&mut drill)).await,
         Story::EarlyStop => Box::pin(background::stop_early(&mut drill)).await,
+        Story::Crash(tables) => Box::pin(background::crash(&mut drill, tables)).await,
+        Story::PowerLoss => Box::pin(durability::power_loss(&mut drill)).await,
+        Story::FullReceiver => Box::pin(durability::full_receiver(&mut drill)).await,
         Story::Damage => Box::pin(damage(&mut drill)).await,
         Story::LostResults => Box::pin(lost_results(&mut drill)).await,
         Story::Retention => Box::pin(retention(&mut drill)).await,
@@ -273,9 +284,15 @@ async fn retention(drill: &mut Drill) -> StepResult {
     drill.expect("retained", second, (Method::POST, &format!("/v1/batches/{batch}/cancel")), 200).await?;
     let used = drill.respond(first, None).await?;
     let mut unused = String::new();
-    for _response in 0..8 {
+    for _response in 0..4 {
         unused = drill.respond(first, None).await?;
     }
+    let refused = drill.post(first, "/v1/responses", &json!({"model": "chat", "input": "hi"})).await?;
+    drill.require(
+        "refused",
+        text(&refused, "/error/message").contains("`response_bytes`"),
+        refused.to_string(),
+    );
     for _use in 0..3 {
         drill.sleep(21).await;
         drill.expect("retained", first, (Method::GET, &format!("/v1/responses/{used}")), 200).await?;
@@ -288,6 +305,7 @@ async fn retention(drill: &mut Drill) -> StepResult {
     drill.require("retained", text(&state, "/status") == "cancelled", state.to_string());
     drill.sleep(180).await;
     drill.require_keys("responses/", 0);
+    drill.respond(second, None).await?;
     Ok(())
 }
 
@@ -338,6 +356,23 @@ mod tests {
     #[test]
     fn a_background_response_outlives_restarts_without_a_bucket() {
         assert_eq!(play(Story::Restart, 1, None), []);
+    }
+
+    #[test]
+    fn a_background_response_outlives_crashes_and_lost_links_and_is_charged_once() {
+        for tables in ["", BUCKET] {
+            assert_eq!(play(Story::Crash(tables), 1, None), [], "{tables}");
+        }
+    }
+
+    #[test]
+    fn acknowledged_responses_and_deletions_outlive_a_power_loss() {
+        assert_eq!(play(Story::PowerLoss, 1, None), []);
+    }
+
+    #[test]
+    fn a_full_edge_declines_a_handover() {
+        assert_eq!(play(Story::FullReceiver, 1, None), []);
     }
 
     #[test]

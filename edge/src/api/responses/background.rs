@@ -18,7 +18,9 @@ use crate::identity::Caller;
 use crate::ingress::ResponseBody;
 use crate::ingress::event_stream::disable_buffering;
 use crate::pipeline::background::suspension::MAX_WAIT;
-use crate::pipeline::background::{INTERRUPTED, RESTARTED, locator_id};
+use crate::pipeline::background::{INTERRUPTED, RESTARTED, locator_id, saved_id};
+use crate::pipeline::dispatch::copies::CopyAction;
+use crate::pipeline::store::copy_of;
 use crate::pipeline::store::lookup::{Lookup, LookupError};
 use crate::rejection::{DEFAULT_RETRY_AFTER, HandlerResult, Rejection};
 
@@ -54,26 +56,39 @@ impl ResponseQuery<'_> {
         Ok(response)
     }
 
-    /// A background response is ended first, or it would be stored after its deletion.
+    /// A background response is ended first, or it would be stored after its deletion. The upstream's copy is next, so
+    /// that a deletion which fails there can be repeated.
     pub(super) async fn delete(&self) -> Result<(), Rejection> {
-        let local = self.endpoint.edge.responses.get(&self.caller.owner(), self.id);
-        let turn = local.as_ref().and_then(|record| record.turn.as_ref());
+        let edge = &self.endpoint.edge;
         let is_plain =
-            turn.is_some_and(|turn| turn.sealed.is_none() && !background::is_background(&turn.response));
-        let located = if is_plain { None } else { self.locator(0).await.ok() };
-        let Some(mut locator) = located else { return Ok(self.lookup().delete(self.id).await?) };
-        let failure = self.ask_latest(&mut locator, BackgroundAction::Delete).await.err();
-        if let Some(failure) =
-            failure.filter(|one| one.code() != Code::NotFound && !self.is_lost(one, &locator))
+            self.has(self.id) && self.stored().await.is_ok_and(|one| !background::is_background(&one));
+        let mut located = if is_plain { None } else { self.locator(0).await.ok() };
+        if let Some(locator) = &mut located
+            && let Err(failure) = self.ask_latest(locator, BackgroundAction::Delete).await
+            && failure.code() != Code::NotFound
+            && !self.is_lost(&failure, locator)
         {
             self.stored().await.map_err(|_still_running| failure)?;
         }
-        match self.lookup().delete(self.id).await {
-            Ok(()) | Err(LookupError::NotFound | LookupError::Unreachable) => {
-                Ok(self.lookup().delete(&locator_id(self.id, 0)).await?)
-            }
-            Err(error) => Err(error.into()),
+        let record = match self.lookup().head(self.id).await {
+            Ok(record) => Some(record),
+            // Below this level, an edge may have a response that it does not show to this one.
+            Err(LookupError::NotFound) if !edge.host.formats().supports(Feature::DurableResponses) => None,
+            Err(LookupError::NotFound | LookupError::Unreachable) if located.is_some() => None,
+            Err(error) => return Err(error.into()),
+        };
+        if let Some((tenant, copy)) = record.as_deref().and_then(copy_of) {
+            let client = (&tenant, Some(self.caller));
+            edge.dispatcher
+                .act_on_copy(&edge.node, client, &copy, CopyAction::Delete)
+                .await
+                .map_err(not_deleted)?;
         }
+        self.lookup().delete(self.id, record.is_some() || located.is_some()).await?;
+        if located.is_some() {
+            self.lookup().delete(&locator_id(self.id, 0), true).await?;
+        }
+        Ok(())
     }
 
     async fn find(&self, action: BackgroundAction) -> Result<ResponseBody, Rejection> {
@@ -126,6 +141,7 @@ impl ResponseQuery<'_> {
     async fn stored(&self) -> Result<Bytes, LookupError> {
         let mut lookup = self.lookup();
         lookup.find(vec![self.id.to_owned()]).await?;
+        lookup.read(self.id).await?;
         Ok(lookup.response(self.id)?.turn.as_ref().ok_or(LookupError::NotFound)?.response.clone())
     }
 
@@ -160,10 +176,18 @@ impl ResponseQuery<'_> {
             }
             *locator = match self.locator(next).await {
                 Ok(later) => later,
-                Err(LookupError::NotFound | LookupError::Unreachable) => return answer,
+                Err(LookupError::NotFound | LookupError::Unreachable) => {
+                    return if self.is_saved(locator).await { Err(moving()) } else { answer };
+                }
                 Err(_unknown) => return Err(moving()),
             };
         }
+    }
+
+    /// Whether another process will resume the response if the runner in `locator` is lost.
+    async fn is_saved(&self, locator: &Locator) -> bool {
+        self.endpoint.edge.host.wall().since(locator.created) < MAX_WAIT
+            && self.lookup().exists(&saved_id(self.id)).await == Ok(true)
     }
 
     async fn ask(
@@ -187,6 +211,14 @@ impl ResponseQuery<'_> {
 /// Whether a runner's `failure` means only that it does not have the response.
 fn is_absent(failure: &Rejection) -> bool {
     [Code::NotFound, Code::MeshUnreachable, RESTARTED, MOVING].contains(&failure.code())
+}
+
+fn not_deleted(cause: Code) -> Rejection {
+    let cause = cause.as_str();
+    let message = format!(
+        "The model's provider has not deleted its copy of the response ({cause}), so nothing was deleted. Retry shortly."
+    );
+    Rejection::new(Code::StorageFull, message).retry_after(DEFAULT_RETRY_AFTER)
 }
 
 fn moving() -> Rejection {

@@ -1,33 +1,33 @@
-//! Resumes the background responses that stopping edges have suspended.
-//!
-//! A response is charged by the call that resumes it, so at most one may. An edge first creates a *claim* beside the
-//! request, and only then reads the request. It deletes the two in the other order. No edge takes over another's claim.
+//! Resumes the saved background responses that no process follows, or else cancels them at their providers.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Backoff, RequestId, TenantId, WallMs};
-use bytes::Bytes;
+use base::{Backoff, Feature, Mono, RequestId, TenantId, WallMs};
+use dialect::openai::responses::background;
 use dialect::{ClientApi, ClientFormat};
 use prometheus_client::metrics::gauge::Gauge;
+use wire::call::SessionOwner;
 use wire::codec;
+use wire::responses::{StoreRecord, StoredTurn, UpstreamCopy};
 
 use crate::ingress::{CallKind, CallTarget, ConnectionInfo, RequestBody, headers};
 use crate::pipeline;
-use crate::pipeline::arrival::origin::CallOrigin;
+use crate::pipeline::arrival::origin::{CallOrigin, Resumption};
 use crate::pipeline::arrival::{RequestHead, submitter};
-use crate::pipeline::background::locator_id;
+use crate::pipeline::background::claim::{CLAIM_SUFFIX, SavedJobs, TAKEOVER};
 use crate::pipeline::background::suspension::{MAX_WAIT, REQUEST_SUFFIX, SuspendedResponse};
+use crate::pipeline::background::{locator_id, saved_id};
+use crate::pipeline::dispatch::copies::CopyAction;
 use crate::pipeline::services::Edge;
 use crate::pipeline::store::bucket::tenants::{SUSPENDED, split_key};
 use crate::pipeline::store::lookup::{Lookup, LookupError};
 use crate::pipeline::store::sealed;
-use crate::pipeline::store::storage::{Precondition, Storage};
+use crate::pipeline::store::storage::Storage;
 use crate::rejection::Rejection;
 
-const CLAIM_SUFFIX: &str = "@claim";
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The most responses that an edge claims in one interval.
 const MAX_CLAIMS: usize = 128;
@@ -35,122 +35,171 @@ const RETRY: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::f
 /// Any refusal is retried this often, because this edge's configuration may lag behind.
 const MIN_RETRIES: u32 = 4;
 
-/// A suspended response that had no claim when it was listed.
+/// When each version of a claim was first seen, by key and version.
+type FirstSeen = BTreeMap<(String, String), Mono>;
+
+/// A saved response that this process has claimed.
 struct Candidate {
     edge: Arc<Edge>,
     storage: Storage,
     tenant: TenantId,
     key: String,
-    suspended_at: WallMs,
+    saved_at: WallMs,
 }
 
-/// Looks for suspended responses until the node drains.
+/// Looks for saved responses, and deletes the upstreams' copies of erased ones, until the node drains.
 pub(crate) async fn watch(edge: Arc<Edge>) {
-    let Some(storage) = &edge.background.suspended else { return };
-    while edge.host.timeout(INTERVAL, edge.node.draining.requested()).await.is_err() {
-        match storage.list(SUSPENDED).await {
-            // Only an earlier process can have written to the disk.
-            Ok(keys) if keys.is_empty() && storage.bucket().is_none() => return,
-            Ok(keys) => Box::pin(take(&edge, storage, &keys.into_iter().collect())).await,
-            Err(error) => tracing::debug!(%error, "cannot list the suspended responses"),
+    let resuming = async {
+        let Some(jobs) = &edge.background.saved else { return };
+        let mut seen = FirstSeen::new();
+        while edge.host.timeout(INTERVAL, edge.node.draining.requested()).await.is_err() {
+            let taken = Box::pin(take(&edge, jobs, &seen)).await;
+            // After an outage, every runner has the whole timeout again.
+            seen = taken
+                .inspect_err(|error| tracing::debug!(%error, "cannot list the saved responses"))
+                .unwrap_or_default();
         }
-    }
+    };
+    futures_util::future::join(resuming, Box::pin(super::erased::delete_copies(&edge))).await;
 }
 
-/// Resumes the responses that have no claim, and removes expired keys.
-async fn take(edge: &Arc<Edge>, storage: &Storage, keys: &BTreeSet<String>) {
+/// Resumes the responses that have no runner, and removes the expired keys that belong to none.
+async fn take(edge: &Arc<Edge>, jobs: &Arc<SavedJobs>, before: &FirstSeen) -> io::Result<FirstSeen> {
+    let storage = &jobs.storage;
+    let asked = edge.host.now();
+    let versions: BTreeMap<_, _> = match storage.bucket() {
+        Some(bucket) => {
+            bucket.list(SUSPENDED).await?.into_iter().map(|one| (one.key, Some(one.etag))).collect()
+        }
+        None => storage.list(SUSPENDED).await?.into_iter().map(|key| (key, None)).collect(),
+    };
+    let now = edge.host.now();
+    let mut seen = FirstSeen::new();
     let mut expired = Vec::new();
     let mut claims = 0;
-    for key in keys {
+    for key in versions.keys() {
         let Some((tenant, rest)) = split_key(key) else { continue };
-        let Some(Ok(millis)) = rest.split('@').next().map(str::parse) else { continue };
-        let suspended_at = WallMs::from_millis(millis);
-        if storage.now().since(suspended_at) >= MAX_WAIT {
-            // A claim stays for as long as its request does.
-            if !key.strip_suffix(CLAIM_SUFFIX).is_some_and(|request| keys.contains(request)) {
-                expired.push(key.clone());
-            }
-        } else if key.ends_with(REQUEST_SUFFIX)
-            && !keys.contains(&format!("{key}{CLAIM_SUFFIX}"))
-            && claims < MAX_CLAIMS
-            && edge.why_not_ready().is_none()
-            && edge.snapshots.has_tenant(&tenant)
-            && let Some(awaited) = edge.settlement.pending.try_enter()
-        {
-            let candidate = Candidate {
-                edge: Arc::clone(edge),
-                storage: storage.clone(),
-                tenant,
-                key: key.clone(),
-                suspended_at,
-            };
-            if candidate.claim().await {
-                claims += 1;
-                drop(edge.host.spawn("resumption", async move {
-                    Box::pin(candidate.run()).await;
-                    drop(awaited);
-                }));
+        let Some(Ok(saved_at)) = rest.split('@').next().map(|millis| millis.parse().map(WallMs::from_millis))
+        else {
+            continue;
+        };
+        if !key.ends_with(REQUEST_SUFFIX) || !edge.snapshots.has_tenant(&tenant) {
+            let has_request =
+                key.strip_suffix(CLAIM_SUFFIX).is_some_and(|request| versions.contains_key(request));
+            expired.extend((!has_request && storage.now().since(saved_at) >= MAX_WAIT).then(|| key.clone()));
+            continue;
+        }
+        if jobs.is_held(key) || claims >= MAX_CLAIMS || edge.why_not_ready().is_some() {
+            continue;
+        }
+        let claim_key = format!("{key}{CLAIM_SUFFIX}");
+        let version = versions.get(&claim_key).cloned().flatten();
+        if let Some(version) = &version {
+            let entry = (key.clone(), version.clone());
+            let since = before.get(&entry).copied();
+            seen.insert(entry, since.unwrap_or(now));
+            let Some(since) = since else { continue };
+            // An edge of an earlier release does not renew its claims.
+            let is_renewed = edge.host.formats().supports(Feature::DurableResponses);
+            let is_abandoned = asked.since(since) >= if is_renewed { TAKEOVER } else { MAX_WAIT };
+            if !is_abandoned && !storage.get(&claim_key).await?.is_some_and(|claim| jobs.is_own(&claim.body))
+            {
+                continue;
             }
         }
+        let Some(awaited) = edge.settlement.pending.try_enter() else { break };
+        let Some(claim) = jobs.claim((&tenant, key), version, Arc::new(Some(awaited))).await else {
+            continue;
+        };
+        claims += 1;
+        let candidate = Candidate {
+            edge: Arc::clone(edge),
+            storage: storage.clone(),
+            tenant,
+            key: key.clone(),
+            saved_at,
+        };
+        drop(edge.host.spawn("resumption", async move {
+            if Box::pin(candidate.resume()).await.is_some() {
+                claim.set_ended(true);
+            }
+        }));
     }
-    drop(storage.delete(&expired).await);
+    storage.delete(&expired).await.map(|()| seen)
 }
 
 impl Candidate {
-    /// A write that seems to have failed may have taken effect, so only the stored token decides.
-    async fn claim(&self) -> bool {
-        let key = &format!("{}{CLAIM_SUFFIX}", self.key);
-        let token = Bytes::from(self.edge.host.random_u128().to_string());
-        drop(self.storage.put(&self.tenant, key, &token, Precondition::Absent).await);
-        self.retry(|| self.storage.get(key)).await.flatten().is_some_and(|claim| claim.body == token)
-    }
-
-    async fn run(self) {
-        let request = [self.key.clone()];
-        let claim = [format!("{}{CLAIM_SUFFIX}", self.key)];
-        let is_over = self.resume().await.is_some();
-        if !is_over || self.retry(|| self.storage.delete(&request)).await.is_some() {
-            drop(self.storage.delete(&claim).await);
-        }
-    }
-
-    /// Resumes the response, or fails it. `None` if it is left to another process.
+    /// `Some` if the response is over. Otherwise a call follows it now, or it is left to the next claim.
     async fn resume(&self) -> Option<()> {
-        let object = self.retry(|| self.storage.get(&self.key)).await??;
-        let text = sealed::decrypt(&self.edge.node, &self.tenant, &object.body)?;
-        let suspended: SuspendedResponse = codec::decode_state(&text).ok()?;
+        let Some(object) = self.storage.get(&self.key).await.ok()? else { return Some(()) };
+        let text = sealed::decrypt(&self.edge.node, &self.tenant, &object.body);
+        let Some(job) = text.and_then(|text| codec::decode_state::<SuspendedResponse>(&text).ok()) else {
+            return self.is_expired().then_some(());
+        };
         let mut retries = 0;
-        while let Err(refusal) = self.call(&suspended).await {
-            if retries >= MIN_RETRIES && !matches!(refusal.status(), 402 | 429 | 502..=504) {
+        loop {
+            let refusal = match Box::pin(self.continue_job(&job)).await {
+                Ok(true) => return None,
+                Ok(false) => break,
+                Err(refusal) => refusal,
+            };
+            if retries >= MIN_RETRIES
+                && (self.is_expired() || !matches!(refusal.status(), 402 | 429 | 502..=504))
+            {
                 tracing::warn!(
-                    id = suspended.id,
+                    id = job.id,
                     code = refusal.code().as_str(),
                     "cannot resume a background response"
                 );
-                // The locator names a process that has stopped, so the response has failed.
-                self.edge
-                    .background
-                    .add_locator(&suspended.request.locator, &suspended.id, suspended.state.locator)
-                    .await;
-                self.edge.responses.metrics.count_background("interrupted");
+                self.store_failure(&job, &refusal).await.ok()?;
                 break;
             }
             self.back_off(&mut retries).await?;
         }
-        Some(())
+        self.clear_provider(&job).await
+    }
+
+    /// Returns whether a call follows the response. Otherwise it has a result, was deleted, or is not stored.
+    async fn continue_job(
+        &self,
+        job @ SuspendedResponse { id, request, state }: &SuspendedResponse,
+    ) -> Result<bool, Rejection> {
+        let store = &self.edge.responses;
+        let locator = &request.locator;
+        let Some(owner) = locator.owner.as_ref().filter(|_owner| !request.body.is_empty()) else {
+            return Ok(false);
+        };
+        let mut lookup = Lookup::for_owner(store, owner, &locator.residency);
+        match lookup.head(id).await {
+            Ok(result) if result.created >= locator.created => return Ok(false),
+            Ok(_) | Err(LookupError::NotFound | LookupError::Unreachable) => {}
+            Err(error) => return Err(error.into()),
+        }
+        if self.is_deleted(job) {
+            return Ok(false);
+        }
+        let mut number = state.locator;
+        while lookup.exists(&locator_id(id, number)).await? {
+            number += 2;
+        }
+        let left = locator_id(id, number.saturating_sub(1));
+        if !lookup.exists(&left).await? {
+            // Without either, the first runner may not have told its client, or may have gone on and charged it.
+            if !lookup.exists(&saved_id(id)).await? {
+                return Err(LookupError::Unreachable.into());
+            }
+            self.edge.background.add_locator(locator, vec![left]).await?;
+        }
+        let state = Resumption { locator: number, key: self.key.clone(), ..state.clone() };
+        Box::pin(self.call(job, state)).await.map(|()| true)
     }
 
     async fn call(
         &self,
-        SuspendedResponse { id, request, state }: &SuspendedResponse,
+        SuspendedResponse { request, .. }: &SuspendedResponse,
+        state: Resumption,
     ) -> Result<(), Rejection> {
         let edge = &self.edge;
-        let caller = edge.identify(Ok(request.api_key))?;
-        let commit = locator_id(id, state.locator.saturating_sub(1));
-        let mut lookup = Lookup::new(&edge.responses, &caller);
-        lookup.find(vec![commit.clone()]).await?;
-        lookup.get(&commit).ok_or(LookupError::Unreachable)?;
-
         let (mut parts, location) = submitter::restore(&request.path, &state.fields);
         parts.headers.remove(headers::PRIORITY);
         let form = ClientFormat { api: ClientApi::Responses, ..ClientFormat::default() };
@@ -170,32 +219,88 @@ impl Candidate {
             }),
             headers: parts.headers,
         };
-        let mut arrival = edge.arrive(head, CallOrigin::Resumption(Box::new(state.clone())))?;
+        let user = submitter::user(&state.fields);
+        let mut arrival = edge.arrive(head, CallOrigin::Resumption(Box::new(state)))?;
         arrival.uri = parts.uri;
-        arrival.attribution.default_user(submitter::user(&state.fields));
+        arrival.attribution.default_user(user);
         pipeline::call_boxed(edge, arrival, RequestBody::Buffered(Some(request.body.clone()))).await.map(drop)
     }
 
-    async fn retry<T, F: Future<Output = io::Result<T>>>(
-        &self,
-        mut operation: impl FnMut() -> F,
-    ) -> Option<T> {
-        let mut retries = 0;
-        loop {
-            if let Ok(value) = operation().await {
-                return Some(value);
-            }
-            self.back_off(&mut retries).await?;
-        }
+    /// Stores the response as failed. It has no content, so this needs no key.
+    async fn store_failure(&self, job: &SuspendedResponse, refusal: &Rejection) -> io::Result<()> {
+        let store = &self.edge.responses;
+        let locator = &job.request.locator;
+        let model = locator.runner.as_ref().map_or("", |runner| runner.model.as_str());
+        let queued = background::queued(&job.id, model, locator.created.as_millis() / 1_000);
+        let why = format!(
+            "The response could not be resumed after its node had stopped ({}).",
+            refusal.code().as_str()
+        );
+        let response = background::with_status(&queued, "failed", Some(&why));
+        let turn =
+            StoredTurn { previous: None, input: Vec::new(), response, held_by: None, sealed: None.into() };
+        let created = self.edge.host.wall();
+        let record = StoreRecord {
+            ids: vec![job.id.clone()],
+            created,
+            turn: Some(turn),
+            runner: None.into(),
+            ..locator.clone()
+        };
+        store.metrics.count_background("interrupted");
+        store.save(vec![Arc::new(record)]).await
     }
 
-    /// `None` once the node drains or the response has expired.
+    /// Cancels the response at its provider, and deletes it there if its client has. `None` if the node drains first.
+    async fn clear_provider(&self, job: &SuspendedResponse) -> Option<()> {
+        let edge = &self.edge;
+        let Resumption { model, at_provider, .. } = &job.state;
+        let copy = job.request.locator.copy.as_deref().cloned().unwrap_or_else(|| UpstreamCopy {
+            id: at_provider.id.clone(),
+            model: model.clone(),
+            provider: None,
+            holder: SessionOwner::Provider(at_provider.key.clone()),
+        });
+        let mut retries = 0;
+        for action in
+            std::iter::once(CopyAction::Cancel).chain(self.is_deleted(job).then_some(CopyAction::Delete))
+        {
+            while let Err(code) =
+                edge.dispatcher.act_on_copy(&edge.node, (&self.tenant.name, None), &copy, action).await
+            {
+                if retries >= MIN_RETRIES && self.is_expired() {
+                    tracing::warn!(
+                        id = job.id,
+                        code = code.as_str(),
+                        "cannot end a background response at its provider"
+                    );
+                    break;
+                }
+                self.back_off(&mut retries).await?;
+            }
+        }
+        Some(())
+    }
+
+    fn is_deleted(&self, SuspendedResponse { id, request, .. }: &SuspendedResponse) -> bool {
+        let locator = &request.locator;
+        locator
+            .owner
+            .as_ref()
+            .is_some_and(|owner| self.edge.responses.has_deleted(owner, id, locator.created))
+    }
+
+    fn is_expired(&self) -> bool {
+        self.storage.now().since(self.saved_at) >= MAX_WAIT
+    }
+
+    /// `None` once the node drains.
     async fn back_off(&self, retries: &mut u32) -> Option<()> {
         let host = &self.edge.host;
         *retries += 1;
         host.timeout(RETRY.delay(*retries, host.random_u64()), self.edge.node.draining.requested())
             .await
-            .err()?;
-        (self.storage.now().since(self.suspended_at) < MAX_WAIT).then_some(())
+            .err()
+            .map(drop)
     }
 }

@@ -106,6 +106,16 @@ impl IntentLog {
         self.with(|log| log.record(IntentRecord::Progress { request, output, at_ms: millis(now) }));
     }
 
+    /// Records that a crash costs the request's client nothing, because a later call would pay for the attempt.
+    pub(crate) fn waive(&self, request: RequestId) {
+        self.with(|log| {
+            if let Some(intent) = log.table.in_flight.get(&request) {
+                let waived = AttemptIntent { waiting: true, progress: None, ..AttemptIntent::clone(intent) };
+                log.record(IntentRecord::Attempt(Box::new(waived)));
+            }
+        });
+    }
+
     /// Records that the request has no attempt in flight and no receipt yet.
     pub(crate) fn attempt_ended(&self, request: RequestId) {
         self.with(|log| log.record(IntentRecord::AttemptEnded(request)));

@@ -36,17 +36,20 @@ pub(crate) enum CallOrigin {
     Resumption(Box<Resumption>),
 }
 
-/// The state of a background response when it was suspended. It belongs to a stored format.
+/// The state of a background response when it was saved. It belongs to a stored format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Resumption {
     pub(crate) model: ModelName,
     pub(crate) at_provider: ProviderResponse,
     /// The response object as its client knows it.
     pub(crate) response: Bytes,
-    /// The number of the locator that names its next runner.
+    /// The lowest number that the locator of its next runner can have.
     pub(crate) locator: u32,
     /// The client's request, as [`describe`](super::submitter::describe) keeps it.
     pub(crate) fields: Vec<(String, Vec<u8>)>,
+    /// The key under which it is saved.
+    #[serde(skip)]
+    pub(crate) key: String,
 }
 
 /// The terms on which a batch runs one line.

@@ -22,12 +22,13 @@ use wire::stored::ObjectOwner;
 
 use super::log::{self, EventLog};
 use super::suspension::Suspension;
-use super::{BackgroundResponses, INTERRUPTED, Job};
+use super::{BackgroundResponses, INTERRUPTED, Job, locator_id, saved_id};
 use crate::identity::Caller;
 use crate::ingress::event_stream::disable_buffering;
 use crate::ingress::{BodyEnd, BodySender, ResponseBody};
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::destination::clearance::Clearance;
+use crate::pipeline::references::ResponseRecorder;
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::CallRoute;
 use crate::pipeline::settle::CallHook;
@@ -40,12 +41,16 @@ const PROVIDER_START_WAIT: Duration = Duration::from_secs(5);
 /// The time for which events, and responses that are not stored, are kept after the end. OpenAI has the same.
 const RETENTION: Duration = Duration::from_secs(600);
 const TRUNCATED: &str = "The model's response was cut off. Send the request again.";
+const UNSAVED: &str = "The gateway could not save this response. Send the request again.";
 
 /// An admitted background response that its client does not know yet.
 #[derive(Debug)]
 pub(crate) struct BackgroundRun {
     service: Arc<BackgroundResponses>,
     job: Arc<Job>,
+    suspension: Option<Arc<Suspension>>,
+    /// Set if the response is stored.
+    recorder: Option<Arc<ResponseRecorder>>,
     caller: Caller,
     mode: BackgroundMode,
     /// The response's locator, without its id.
@@ -63,19 +68,23 @@ struct Supervisor {
     cancelled: StopToken,
     log: watch::Receiver<EventLog>,
     suspension: Option<Arc<Suspension>>,
+    recorder: Option<Arc<ResponseRecorder>>,
     is_resumed: bool,
+    /// The id and the response object of the first event.
+    first: Option<(String, Bytes)>,
+    has_provider_id: bool,
     rewriter: BackgroundStream,
     deadline: Mono,
 }
 
 impl BackgroundResponses {
-    /// `None` unless the request asks for a background response. It can be suspended only with its `body`.
+    /// `None` unless the request asks for a background response. One that is `stored` has its body and its recorder.
     pub(crate) fn prepare(
         self: &Arc<Self>,
         request @ CallRequest { arrival, caller, .. }: &CallRequest,
         call: &ParsedCall,
         route: &CallRoute,
-        body: Option<Bytes>,
+        stored: Option<(Bytes, Arc<ResponseRecorder>)>,
     ) -> Option<Box<BackgroundRun>> {
         let mode = arrival.background?;
         let resumption = arrival.resumption();
@@ -84,21 +93,25 @@ impl BackgroundResponses {
         let log = EventLog::new(mode, &self.running_memory.for_tenant(&caller.principal().tenant));
         let clearance = Clearance::of(caller, Some(&model));
         let locator = self.locator(caller, model.clone());
-        let suspension = body.and_then(|body| Suspension::prepare(self, request, mode, &locator, body));
+        let (body, recorder) = stored.unzip();
+        let has_provider = route.models().any(|model| arrival.background_at(model).is_some());
+        let suspension =
+            has_provider.then(|| Suspension::prepare(self, request, mode, &locator, body)).flatten();
         let job = Arc::new(Job {
             clearance,
-            suspension,
+            settled: suspension.as_ref().map(|one| one.dropped.subscribe()),
             cancel: StopHandle::new().0,
             log: watch::Sender::new(log),
         });
         let id = format!("resp_gw{:032x}", arrival.request.0);
         let queued = with_metadata(&background::queued(&id, &model, arrival.at.as_millis() / 1_000), call);
-        let has_provider = route.models().any(|model| arrival.background_at(model).is_some());
         let deadline =
             self.store.node.host.now() + if has_provider { PROVIDER_START_WAIT } else { START_WAIT };
         Some(Box::new(BackgroundRun {
             service: Arc::clone(self),
             job,
+            suspension,
+            recorder,
             caller: caller.clone(),
             mode,
             locator,
@@ -127,6 +140,7 @@ impl BackgroundResponses {
             owner: Some(caller.owner()).into(),
             confinements: Vec::new().into(),
             runner: Some(Box::new(runner)).into(),
+            copy: None.into(),
         }
     }
 
@@ -134,12 +148,12 @@ impl BackgroundResponses {
     async fn follow(
         self: Arc<Self>,
         key: (ObjectOwner, String),
-        job: Arc<Job>,
+        (job, suspension): (Arc<Job>, Option<Arc<Suspension>>),
         mode: BackgroundMode,
         mut body: ResponseBody,
         awaited: Option<OwnedSemaphorePermit>,
     ) {
-        let is_suspended = || job.suspension.as_ref().is_some_and(|one| one.is_suspended());
+        let is_suspended = || suspension.as_ref().is_some_and(|one| one.has_left());
         while let Ok(Some(events)) = body.next_chunk().await {
             if !is_suspended() {
                 job.log.send_modify(|log| log.push(&events));
@@ -152,7 +166,8 @@ impl BackgroundResponses {
         let mut fits = false;
         let memory = self.ended_memory.for_tenant(&key.0.tenant.name);
         job.log.send_modify(|log| fits = log.close(TRUNCATED, &memory));
-        drop((body, job, awaited));
+        suspension.iter().for_each(|one| one.on_stored());
+        drop((body, job, suspension, awaited));
         let is_stored = self.store.get(&key.0, &key.1).is_some_and(|record| record.turn.is_some());
         if fits && (mode == BackgroundMode::Streamed || !is_stored) {
             let interrupted = self.interrupted.subscribe();
@@ -164,7 +179,7 @@ impl BackgroundResponses {
 
 impl BackgroundRun {
     pub(crate) fn hook(&self) -> Option<Arc<dyn CallHook>> {
-        self.job.suspension.clone().map(|suspension| suspension as Arc<dyn CallHook>)
+        self.suspension.clone().map(|suspension| suspension as Arc<dyn CallHook>)
     }
 
     /// Returns the call's stream, which starts by the deadline and always has a final event.
@@ -184,7 +199,10 @@ impl BackgroundRun {
             service: Arc::clone(&self.service),
             cancelled: self.job.cancel.subscribe(),
             log: self.job.log.subscribe(),
-            suspension: self.job.suspension.clone(),
+            suspension: self.suspension.clone(),
+            recorder: self.recorder.clone(),
+            first: None,
+            has_provider_id: false,
             is_resumed: self.locator_number > 0,
             rewriter: BackgroundStream::new(self.queued.clone()),
             deadline: self.deadline,
@@ -202,19 +220,23 @@ impl BackgroundRun {
         let service = &self.service;
         let store = &self.service.store;
         let is_resumed = self.locator_number > 0;
+        let is_saved = self.suspension.as_ref().is_some_and(|one| one.is_resumable());
+        let mut ids = vec![locator_id(&id, self.locator_number)];
+        ids.extend(is_saved.then(|| saved_id(&id)));
         // Until the task has the stream, a client that leaves cancels the call.
         if !is_resumed {
-            service.add_locator(&self.locator, &id, 0).await;
+            service.add_locator(&self.locator, ids.clone()).await?;
         }
         self.job.log.send_modify(|log| log.push(&events));
-        let key = (self.caller.owner(), id.clone());
+        let key = (self.caller.owner(), id);
         service.jobs.lock().insert(key.clone(), Arc::clone(&self.job));
         let awaited = service.enter();
-        let following = Arc::clone(service).follow(key, Arc::clone(&self.job), self.mode, body, awaited);
+        let job = (Arc::clone(&self.job), self.suspension.clone());
+        let following = Arc::clone(service).follow(key, job, self.mode, body, awaited);
         drop(store.node.host.spawn("background", following));
         // Its client is polling already, so the job must exist before its locator.
         if is_resumed {
-            service.add_locator(&self.locator, &id, self.locator_number).await;
+            drop(service.add_locator(&self.locator, ids).await);
         }
         store.metrics.count_background(if is_resumed { "resumed" } else { "started" });
         if self.mode == BackgroundMode::Streamed {
@@ -229,20 +251,25 @@ impl Supervisor {
     async fn run(mut self, mut call: BoxStream<'static, Bytes>, sender: BodySender) -> BodyEnd {
         let store = Arc::clone(&self.service.store);
         let interrupted = self.service.interrupted.subscribe();
-        let mut provider_id = None::<String>;
+        let mut may_suspend = true;
         if self.is_resumed {
-            sender.send(self.rewriter.begin()).await;
+            let events = self.rewriter.begin();
+            self.first = first_response(&events);
+            sender.send(events).await;
         }
         let last = loop {
+            let is_told = self.rewriter.has_begun();
+            let mut provider_id = None;
             let events = tokio::select! {
                 biased;
                 () = self.cancelled.requested() => break self.rewriter.end("cancelled", None),
-                Some(response) = until_suspension(self.suspension.as_deref(), &mut self.log), if provider_id.is_some() => {
-                    if let Some((suspension, id)) = self.suspension.take().zip(provider_id.take())
-                        && Box::pin(suspension.suspend(&self.service, id, response)).await.is_some()
+                Some(()) = until_suspension(self.suspension.as_deref(), &mut self.log), if may_suspend && self.has_provider_id => {
+                    if let Some((suspension, (id, _response))) = self.suspension.as_ref().zip(self.first.as_ref())
+                        && Box::pin(suspension.suspend(id)).await
                     {
                         return BodyEnd::Aborted;
                     }
+                    may_suspend = false;
                     continue;
                 }
                 () = interrupted.requested() => {
@@ -251,15 +278,23 @@ impl Supervisor {
                 }
                 next = call.next() => match next {
                     Some(events) => {
-                        if provider_id.is_none() && self.suspension.is_some() {
+                        if !self.has_provider_id && self.suspension.is_some() {
                             provider_id = sse::split_events(&events).iter().find_map(|one| background::provider_id(one));
                         }
                         self.rewriter.push(&events)
                     }
                     None => break self.rewriter.end("failed", Some(TRUNCATED)),
                 },
-                () = store.node.host.sleep_until(self.deadline), if !self.rewriter.has_begun() => self.rewriter.begin(),
+                () = store.node.host.sleep_until(self.deadline), if !is_told => self.rewriter.begin(),
             };
+            if !is_told {
+                self.first = first_response(&events);
+            }
+            if let Some(id) = provider_id
+                && Box::pin(self.on_accepted(id, is_told)).await.is_err()
+            {
+                break [events, self.rewriter.end("failed", Some(UNSAVED))].concat().into();
+            }
             if self.rewriter.has_ended() {
                 // The call is settled before a client can see its end.
                 while call.next().await.is_some() {}
@@ -269,18 +304,31 @@ impl Supervisor {
         };
         // A call that has not ended is cancelled and settled as if its client had left.
         drop(call);
+        if self.suspension.as_ref().is_some_and(|one| one.is_suspended()) {
+            return BodyEnd::Aborted;
+        }
         sender.send(last).await;
         BodyEnd::Complete
     }
+
+    /// Saves a response that a provider has begun to run.
+    async fn on_accepted(&mut self, provider_id: String, is_told: bool) -> std::io::Result<()> {
+        self.has_provider_id = true;
+        self.recorder.iter().for_each(|recorder| drop(recorder.upstream_id.set(provider_id.clone())));
+        match self.suspension.as_ref().zip(self.first.clone()).filter(|_both| !self.rewriter.has_ended()) {
+            Some((suspension, first)) => suspension.save(provider_id, first, is_told).await,
+            None => Ok(()),
+        }
+    }
 }
 
-/// Waits until a response that its client knows should be suspended, and returns it.
+/// Waits until a response that its client knows should be suspended.
 async fn until_suspension(
     suspension: Option<&Suspension>,
     log: &mut watch::Receiver<EventLog>,
-) -> Option<Bytes> {
+) -> Option<()> {
     suspension?.due.requested().await;
-    Some(log.wait_for(EventLog::has_begun).await.ok()?.response())
+    log.wait_for(EventLog::has_begun).await.ok().map(drop)
 }
 
 fn chunks(mut body: ResponseBody) -> BoxStream<'static, Bytes> {

@@ -1,28 +1,28 @@
-//! A stopping edge leaves a response that a provider runs to another process.
+//! Lets another process take over a response that a provider runs.
 //!
-//! It stores the client's request, encrypted, and then a locator, which commits the suspension. Its call ends without a
-//! charge and without a cancellation. The other process takes the request through the whole pipeline again, but only polls
-//! the provider.
+//! The client's request is saved, encrypted, as soon as the provider has accepted it. If this process then stops, crashes
+//! or loses its link to the node that calls the provider, its call ends without a charge and without a cancellation. The
+//! process with the next [claim](super::claim) takes the request through the whole pipeline again, but only polls the
+//! provider. Of a response that is not stored, only the provider's id is saved, so that it can be cancelled.
 
-use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use std::{fmt, io};
 
-use base::{Feature, KeyHash, ModelName, Mono, Name};
+use base::{Code, Feature, KeyHash, ModelName, Mono, RequestId};
 use bytes::Bytes;
-use json::RawObject;
-use runtime::{Lock, StopToken};
+use runtime::{Lock, StopHandle, StopToken};
 use serde::{Deserialize, Serialize};
-use tokio::sync::OwnedSemaphorePermit;
-use wire::call::{BackgroundMode, ProviderResponse};
+use wire::call::{BackgroundMode, CallTail, ProviderResponse, SessionOwner};
 use wire::codec;
 use wire::ledger::Receipt;
-use wire::responses::StoreRecord;
+use wire::responses::{StoreRecord, UpstreamCopy};
 
-use super::BackgroundResponses;
+use super::claim::{Claim, DrainPermit};
+use super::{BackgroundResponses, locator_id, saved_id};
 use crate::pipeline::arrival::origin::Resumption;
 use crate::pipeline::arrival::submitter;
+use crate::pipeline::dispatch::copies::responding_upstream;
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::settle::{CallHook, OpenCall};
 use crate::pipeline::store::bucket::tenants::{self, SUSPENDED};
@@ -30,12 +30,12 @@ use crate::pipeline::store::sealed;
 use crate::pipeline::store::storage::Precondition;
 use crate::{identity, ingress};
 
-/// A response fails if no process has resumed it within this time.
-pub(crate) const MAX_WAIT: Duration = Duration::from_secs(3_600);
+/// A saved response of this age fails if it cannot be resumed.
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(86_400);
 /// The end of the key of a [`SuspendedResponse`]. After the tenant, the key has the time in milliseconds and a random number.
 pub(crate) const REQUEST_SUFFIX: &str = "@request";
 
-/// The stored form of a suspended response.
+/// The stored form of a saved response.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SuspendedResponse {
     pub(crate) id: String,
@@ -48,95 +48,180 @@ pub(crate) struct SuspendedResponse {
 pub(crate) struct RepeatableRequest {
     pub(crate) path: String,
     pub(crate) api_key: KeyHash,
+    /// Empty if the response is not stored.
     pub(crate) body: Bytes,
-    /// A locator that names the suspending process.
+    /// A locator that names the first runner. From level 5 on, it has the provider's copy.
     pub(crate) locator: StoreRecord,
 }
 
-/// Follows a call in order to suspend it.
+/// Follows a call in order to save and suspend it. It is dropped once the response is stored and settled.
 pub(super) struct Suspension {
+    service: Arc<BackgroundResponses>,
+    /// Signalled when a stopping edge should leave the response.
     pub(super) due: StopToken,
-    /// `None` once the call is settled.
-    request: Lock<Option<RepeatableRequest>>,
-    /// The model and the provider's key, if a provider runs the response.
-    target: Lock<Option<(ModelName, Option<Name>)>>,
-    fields: Vec<(String, Vec<u8>)>,
+    pub(super) dropped: StopHandle,
+    request: RequestId,
+    api_key: KeyHash,
+    locator: StoreRecord,
     locator_number: u32,
-    is_committed: AtomicBool,
-    /// Makes a drain wait until the call is settled.
-    awaited: Lock<Option<OwnedSemaphorePermit>>,
+    is_stored: bool,
+    /// `None` once it is saved, or need not be.
+    unsaved: Lock<Option<(RepeatableRequest, Fields)>>,
+    /// Set if a provider runs the response.
+    target: Lock<Option<(ModelName, UpstreamCopy)>>,
+    /// Set once the request is saved.
+    claim: OnceLock<Arc<Claim>>,
+    phase: Lock<Phase>,
+    awaited: DrainPermit,
+}
+
+type Fields = Vec<(String, Vec<u8>)>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Running,
+    /// A later call follows the response, and pays for it.
+    Suspended,
+    /// It has ended here, and the next claim must cancel it at its provider.
+    Orphaned,
+    Settled,
 }
 
 impl Suspension {
-    /// `None` if this edge cannot suspend responses.
+    /// `None` if this edge cannot save responses. Only a response that is stored has a `body`.
     pub(super) fn prepare(
-        service: &BackgroundResponses,
+        service: &Arc<BackgroundResponses>,
         CallRequest { arrival, caller, .. }: &CallRequest,
         mode: BackgroundMode,
         locator: &StoreRecord,
-        body: Bytes,
+        body: Option<Bytes>,
     ) -> Option<Arc<Self>> {
         let node = &service.store.node;
+        let jobs = service.saved.as_ref()?;
         // Otherwise the response gets the time of the drain: its stream would break, or only this edge could resume it.
-        let is_unnoticed = service.suspended.as_ref()?.bucket().is_some() && mode == BackgroundMode::Polled;
-        let mut fields = submitter::describe(
-            &node.host,
-            &arrival.uri,
-            &arrival.headers,
-            arrival.connection.location,
-            caller,
-        );
+        let is_unnoticed = jobs.storage.bucket().is_some() && mode == BackgroundMode::Polled;
+        let location = arrival.connection.location;
+        let mut fields = submitter::describe(&node.host, &arrival.uri, &arrival.headers, location, caller);
         fields.extend(ingress::tags::as_header(&arrival.attribution.tags));
-        let request = RepeatableRequest {
-            path: arrival.uri.path().to_owned(),
-            api_key: arrival.key.ok()?,
-            body,
-            locator: locator.clone(),
-        };
+        let is_stored = body.is_some();
+        let api_key = arrival.key.ok()?;
+        let path = arrival.uri.path().to_owned();
+        let request =
+            RepeatableRequest { path, api_key, body: body.unwrap_or_default(), locator: locator.clone() };
+        let resumption = arrival.resumption();
+        let unsaved = resumption.is_none().then_some((request, if is_stored { fields } else { Vec::new() }));
         Some(Arc::new(Self {
+            service: Arc::clone(service),
             due: if is_unnoticed { node.draining.clone() } else { service.interrupted.subscribe() },
-            request: Lock::new(Some(request)),
-            fields: arrival.resumption().map_or(fields, |one| one.fields.clone()),
+            dropped: StopHandle::new().0,
+            request: arrival.request,
+            api_key,
+            locator: locator.clone(),
+            locator_number: resumption.map_or(0, |one| one.locator),
+            is_stored,
+            unsaved: Lock::new(unsaved),
             target: Lock::default(),
-            locator_number: arrival.resumption().map_or(0, |one| one.locator),
-            is_committed: AtomicBool::new(false),
-            awaited: Lock::new(service.enter()),
+            claim: resumption.and_then(|one| jobs.get(&one.key)).map_or_else(OnceLock::new, OnceLock::from),
+            phase: Lock::new(Phase::Running),
+            awaited: Arc::new(service.enter()),
         }))
     }
 
-    /// `None` if the response stays here. The call must not be polled meanwhile, or it could be settled.
-    pub(super) async fn suspend(
+    /// Saves the response that its client knows as `id` and `response`, or `is_told` so already. The call must not be
+    /// polled meanwhile, or it could be settled.
+    ///
+    /// # Errors
+    /// A response that is to be stored could not be saved.
+    pub(super) async fn save(
         &self,
-        service: &BackgroundResponses,
         provider_id: String,
-        response: Bytes,
-    ) -> Option<()> {
-        let node = &service.store.node;
+        (id, response): (String, Bytes),
+        is_told: bool,
+    ) -> io::Result<()> {
+        let node = &self.service.store.node;
         let host = &node.host;
-        let storage = service
-            .suspended
+        let jobs = self
+            .service
+            .saved
             .as_ref()
-            .filter(|_storage| host.formats().supports(Feature::BackgroundResumption))?;
-        let (model, key) = self.target.lock().take()?;
-        let request = self.request.lock().take()?;
-        // A key that has ended could not pay for the later call.
-        identity::identify(Ok(request.api_key), &node.snapshots, host.now(), || host.wall()).ok()?;
-        let tenant = request.locator.tenant_id();
-        let id = RawObject::parse(&response)?.string("id")?;
+            .filter(|_jobs| host.formats().supports(Feature::BackgroundResumption));
+        let unsaved = self.unsaved.lock().take();
+        let target = self.target.lock().take();
+        let (Some(jobs), Some((mut request, fields)), Some((model, copy))) = (jobs, unsaved, target) else {
+            return Ok(());
+        };
+        let key = if let SessionOwner::Provider(key) = &copy.holder { key.clone() } else { None };
+        if host.formats().supports(Feature::DurableResponses) {
+            request.locator.copy.0 = Some(Box::new(UpstreamCopy { id: provider_id.clone(), ..copy }));
+        }
         let at_provider = ProviderResponse { id: provider_id, key };
-        let fields = self.fields.clone();
-        let state = Resumption { model, at_provider, response, locator: self.locator_number + 2, fields };
-        let suspended = SuspendedResponse { id, request, state };
+        let response = if self.is_stored { response } else { Bytes::new() };
+        let state = Resumption { model, at_provider, response, locator: 2, fields, key: String::new() };
+        let text = codec::encode_state(&SuspendedResponse { id: id.clone(), request, state })
+            .map_err(io::Error::other)?;
+        let tenant = self.locator.tenant_id();
         node.masking_keys.wait_for_delivery(host).await;
-        let body = sealed::encrypt(node, &tenant, codec::encode_state(&suspended).ok()?)?;
+        let Some(body) = sealed::encrypt(node, &tenant, text) else { return Ok(()) };
+
         let name = format!("{}@{:016x}{REQUEST_SUFFIX}", host.wall().as_millis(), host.random_u64());
+        let key = tenants::key(SUSPENDED, &tenant, &name);
+        let writing = async {
+            let claim = jobs.claim((&tenant, &key), None, Arc::clone(&self.awaited)).await;
+            let claim = claim.ok_or_else(|| io::Error::other("the claim was not written"))?;
+            // Unless it is suspended, the response ends with this call.
+            claim.set_ended(true);
+            jobs.storage.put(&tenant, &key, &body, Precondition::Absent).await?;
+            if is_told && self.is_stored {
+                self.service.add_locator(&self.locator, vec![saved_id(&id)]).await?;
+            }
+            drop(self.claim.set(claim));
+            io::Result::Ok(())
+        };
         let written =
-            storage.put(&tenant, &tenants::key(SUSPENDED, &tenant, &name), &body, Precondition::Absent).await;
-        written.inspect_err(|error| tracing::warn!(%error, "cannot suspend a background response")).ok()?;
-        self.is_committed.store(true, Ordering::Relaxed);
-        service.add_locator(&suspended.request.locator, &suspended.id, self.locator_number + 1).await;
-        service.store.metrics.count_background("suspended");
-        Some(())
+            writing.await.inspect_err(|error| tracing::warn!(%error, "cannot save a background response"));
+        if self.is_resumable() {
+            self.service.intents.waive(self.request);
+        }
+        if self.is_stored { written } else { Ok(()) }
+    }
+
+    /// Leaves the response `id` to another process, unless it must stay here.
+    pub(super) async fn suspend(&self, id: &str) -> bool {
+        let service = &self.service;
+        let node = &service.store.node;
+        // A key that has ended could not pay for the later call.
+        let can_pay =
+            identity::identify(Ok(self.api_key), &node.snapshots, node.host.now(), || node.host.wall())
+                .is_ok();
+        if !(self.is_resumable() && service.has_successor && can_pay) {
+            return false;
+        }
+        self.leave(Phase::Suspended);
+        drop(service.add_locator(&self.locator, vec![locator_id(id, self.locator_number + 1)]).await);
+        true
+    }
+
+    /// As [`CallHook::is_suspended`], but a claim that is late may still be renewed.
+    pub(super) fn has_left(&self) -> bool {
+        *self.phase.lock() == Phase::Suspended
+    }
+
+    /// The response has ended here, and its result is stored.
+    pub(super) fn on_stored(&self) {
+        if let Some(claim) = self.claim.get() {
+            claim.set_ended(matches!(*self.phase.lock(), Phase::Running | Phase::Settled));
+        }
+    }
+
+    fn leave(&self, phase: Phase) {
+        let mut current = self.phase.lock();
+        if let Some(claim) = self.claim.get().filter(|_claim| *current == Phase::Running) {
+            *current = phase;
+            claim.set_ended(false);
+            if phase == Phase::Suspended {
+                self.service.store.metrics.count_background("suspended");
+            }
+        }
     }
 }
 
@@ -145,17 +230,37 @@ impl CallHook for Suspension {
         let Some((attempt, _bound)) = &open.attempts.last else { return };
         let model = &attempt.candidate.model;
         if attempt.path.is_provider() && open.arrival.background_at(model).is_some() {
-            *self.target.lock() = Some((model.name.clone(), open.attempts.provider_key.clone()));
+            *self.target.lock() = responding_upstream(open).map(|copy| (model.name.clone(), copy));
+        }
+    }
+
+    fn is_resumable(&self) -> bool {
+        self.is_stored && self.claim.get().is_some()
+    }
+
+    /// A node that loses its link to this one lets the response run on.
+    fn on_ending(&self, tail: &CallTail) {
+        let is_kept = self.service.store.node.host.formats().supports(Feature::DurableResponses);
+        if is_kept && tail.code == Some(Code::MeshUnreachable) {
+            self.leave(if self.is_stored { Phase::Suspended } else { Phase::Orphaned });
         }
     }
 
     fn is_suspended(&self) -> bool {
-        self.is_committed.load(Ordering::Relaxed)
+        if self.is_stored
+            && self.claim.get().is_some_and(|one| !one.is_valid(self.service.store.node.host.now()))
+        {
+            self.leave(Phase::Suspended);
+        }
+        self.has_left()
     }
 
     fn on_settled(&self, _open: &OpenCall, _receipt: &Receipt, _ended: Mono) {
-        *self.request.lock() = None;
-        *self.awaited.lock() = None;
+        *self.unsaved.lock() = None;
+        let mut phase = self.phase.lock();
+        if *phase == Phase::Running {
+            *phase = Phase::Settled;
+        }
     }
 }
 

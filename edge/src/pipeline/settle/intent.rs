@@ -32,7 +32,7 @@ impl OpenCall {
         else {
             return;
         };
-        if now >= self.billing.progress_due && text.bytes() > 0 {
+        if now >= self.billing.progress_due && text.bytes() > 0 && !self.is_resumable() {
             // The estimate from characters: a tokenizer would cost too much each second.
             let output = self
                 .services
@@ -53,6 +53,10 @@ impl OpenCall {
             Some(owed) => _ = intents.begin(owed),
             None => intents.attempt_ended(self.arrival.request),
         }
+    }
+
+    fn is_resumable(&self) -> bool {
+        self.hooks.iter().any(|hook| hook.is_resumable())
     }
 
     fn intent(&self, queued: bool) -> Option<AttemptIntent> {
@@ -86,7 +90,8 @@ impl OpenCall {
             incarnation: held.incarnation(),
             receipt: Receipt { kind: ReceiptKind::Crash, ..self.receipt(&bill, Outcome::Lost, None) },
             begun_ms: millis(now),
-            waiting: carried.is_none() && (queued || self.arrival.operation == Operation::Realtime),
+            waiting: carried.is_none()
+                && (queued || self.arrival.operation == Operation::Realtime || self.is_resumable()),
             streams: self.details.stream && !self.is_polled(),
             per_second: calibration.output_after(Duration::from_secs(1)),
             price: price.cloned(),

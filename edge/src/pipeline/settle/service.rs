@@ -49,6 +49,14 @@ pub(crate) trait CallHook: Send + Sync {
     /// The last attempt has begun to respond.
     fn on_response_started(&self, _open: &OpenCall) {}
 
+    /// Whether a later call would follow the response to its end if this process crashed, and pay for it.
+    fn is_resumable(&self) -> bool {
+        false
+    }
+
+    /// The call is about to be billed with `tail`.
+    fn on_ending(&self, _tail: &wire::call::CallTail) {}
+
     /// Whether a later call follows the response to its end, and pays for it.
     fn is_suspended(&self) -> bool {
         false

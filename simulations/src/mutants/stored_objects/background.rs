@@ -16,6 +16,8 @@ use super::drill::{BUCKET, CENTRAL, Drill, EDGES, StepResult, id_of, serve, text
 const SHORT: u64 = 20;
 const LONG: u64 = 126;
 const ENDLESS: u64 = 3_000;
+/// The seconds of a response that ends after its edge has crashed.
+const MEDIUM: u64 = 100;
 
 /// The end of each response that the server has started; `None` once it is cancelled.
 type Started = Arc<Lock<Vec<Option<Mono>>>>;
@@ -28,8 +30,8 @@ pub(super) async fn play(drill: &mut Drill) -> StepResult {
     let mut moved = String::new();
     for (edge, seconds, status) in [
         (stopped, ENDLESS, "moved"),
-        (restarted, ENDLESS, "failed"),
-        (lost, ENDLESS, "failed"),
+        (restarted, MEDIUM, "resumed"),
+        (lost, MEDIUM, "resumed"),
         (stopped, ENDLESS, "cancelled"),
         (stopped, SHORT, "completed"),
     ] {
@@ -43,7 +45,8 @@ pub(super) async fn play(drill: &mut Drill) -> StepResult {
             }
             match (status, model) {
                 ("moved", "hosted") => moved = path,
-                ("moved", _) => expected.push((path, "failed")),
+                ("resumed", "hosted") => expected.push((path, "completed")),
+                ("moved" | "resumed", _) => expected.push((path, "failed")),
                 _other => expected.push((path, status)),
             }
         }
@@ -62,8 +65,8 @@ pub(super) async fn play(drill: &mut Drill) -> StepResult {
     }
     move_again(drill, &moved).await?;
 
-    // The provider must be told of each of its four responses that did not complete.
-    require_counts(drill, &started, (10, 10, 4)).await
+    // The provider must be told of each of its two responses that did not complete.
+    require_counts(drill, &started, (10, 10, 2)).await
 }
 
 /// Two edges compete for a response that moves a second time.
@@ -102,6 +105,38 @@ pub(super) async fn restart(drill: &mut Drill) -> StepResult {
     drill.sleep(20).await;
     require_status(drill, &path, "completed").await?;
     require_counts(drill, &started, (1, 1, 0)).await
+}
+
+/// An edge crashes twice, and then loses its link to the relay. A response that is not stored cannot be resumed.
+pub(super) async fn crash(drill: &mut Drill, tables: &str) -> StepResult {
+    let [edge, ..] = EDGES;
+    let started = add_models(drill).await?;
+    drill.start(&[edge], tables).await?;
+    let mut paths = Vec::new();
+    for store in [false, true] {
+        let request = json!({"model": "hosted", "input": "200", "background": true, "store": store});
+        paths.push(format!("/v1/responses/{}", id_of(&drill.post(edge, "/v1/responses", &request).await?)?));
+    }
+    let [unstored, stored] = paths.as_slice() else { return Err("two responses were made".into()) };
+    for _crash in 0..2 {
+        drill.machine(edge)?.crash();
+        drill.start(&[edge], tables).await?;
+        require_status(drill, stored, "in_progress").await?;
+        require_status(drill, unstored, "failed").await?;
+        drill.sleep(20).await;
+    }
+    drill.cut(edge, &[CENTRAL])?;
+    drill.sleep(60).await;
+    require_status(drill, stored, "in_progress").await?;
+    drill.world.heal();
+    drill.sleep(120).await;
+    require_status(drill, stored, "completed").await?;
+    drill.machine(edge)?.crash();
+    drill.start(&[edge], tables).await?;
+    drill.sleep(20).await;
+    require_status(drill, stored, "completed").await?;
+    drill.require_keys("suspended/", 0);
+    require_counts(drill, &started, (2, 2, 1)).await
 }
 
 /// A new edge stops right after its first request, when central may not have sent it the mesh's secrets yet.
