@@ -16,6 +16,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureS
 use rustls_pki_types::{CertificateDer, UnixTime};
 use wire::catalog::policy::TenantPolicy;
 use wire::catalog::policy::certificates::{CertificateTrust, certificate_key};
+use x509_parser::certificate::Validity;
 use x509_parser::extensions::GeneralName;
 
 /// Limits on the chain that a connection retains, and so on the signatures that one verification checks.
@@ -25,7 +26,7 @@ const MAX_CHAIN_BYTES: usize = 16 * 1024;
 /// Further names in a certificate are ignored.
 const MAX_NAMES: usize = 16;
 
-/// A verdict is reused this long, so an intermediate CA's expiry takes effect at most this late.
+/// A verdict is reused this long, so a CA's expiry takes effect at most this late.
 const VERDICT_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The reason why a certificate authenticates nobody.
@@ -60,8 +61,7 @@ pub(crate) struct ClientCertificate {
     pub(crate) keys: Vec<KeyHash>,
     /// In the form of [`CertificateTrust::revoked`].
     serial: String,
-    /// In seconds since 1970.
-    validity: std::ops::RangeInclusive<i64>,
+    validity: Validity,
     verdict: Lock<Option<ChainVerdict>>,
 }
 
@@ -99,7 +99,7 @@ impl ClientCertificate {
             intermediates: intermediates.iter().map(|der| der.clone().into_owned()).collect(),
             keys,
             serial: parsed.tbs_certificate.serial.to_str_radix(16),
-            validity: parsed.validity().not_before.timestamp()..=parsed.validity().not_after.timestamp(),
+            validity: parsed.validity().clone(),
             verdict: Lock::new(None),
         })
     }
@@ -113,7 +113,7 @@ impl ClientCertificate {
         policy: Option<&Arc<TenantPolicy>>,
         now: WallMs,
     ) -> Result<(), CertificateRefusal> {
-        if !i64::try_from(now.as_millis() / 1_000).is_ok_and(|seconds| self.validity.contains(&seconds)) {
+        if !is_within(&self.validity, now) {
             return Err(CertificateRefusal::Expired);
         }
         let policy = policy.ok_or(CertificateRefusal::Untrusted)?;
@@ -134,16 +134,23 @@ impl ClientCertificate {
     }
 
     fn is_signed(&self, trust: &CertificateTrust, now: WallMs) -> bool {
+        // A verifier ignores the validity of its roots.
+        let current = trust.authorities.iter().filter(|der| {
+            x509_parser::parse_x509_certificate(der).is_ok_and(|(_rest, ca)| is_within(ca.validity(), now))
+        });
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(
-            trust.authorities.iter().map(|der| CertificateDer::from(der.as_slice())),
-        );
+        roots.add_parsable_certificates(current.map(|der| CertificateDer::from(der.as_slice())));
         let now = UnixTime::since_unix_epoch(Duration::from_millis(now.as_millis()));
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), runtime::crypto_provider()).build();
         verifier
             .is_ok_and(|verifier| verifier.verify_client_cert(&self.leaf, &self.intermediates, now).is_ok())
     }
+}
+
+fn is_within(validity: &Validity, now: WallMs) -> bool {
+    let seconds = validity.not_before.timestamp()..=validity.not_after.timestamp();
+    i64::try_from(now.as_millis() / 1_000).is_ok_and(|now| seconds.contains(&now))
 }
 
 /// Asks for an optional certificate and checks the handshake's signature, but not the chain.

@@ -30,8 +30,13 @@ struct Authority {
 #[expect(clippy::disallowed_methods, reason = "the keys of clients are not drawn by a node")]
 impl Authority {
     fn new() -> Self {
+        Self::valid_until(4000)
+    }
+
+    fn valid_until(year: i32) -> Self {
         let mut params = CertificateParams::default();
         let key = KeyPair::generate().unwrap();
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let der = params.self_signed(&key).unwrap().der().to_vec();
         Self { issuer: Issuer::new(params, key), der }
@@ -103,6 +108,22 @@ async fn only_a_current_certificate_of_the_tenants_ca_authenticates_as_its_key()
         let message = who(&world.caller().with_certificate(certificate), over).await;
         assert!(message.contains(reason), "{message}");
     }
+}
+
+#[tokio::test]
+async fn a_certificate_ends_with_its_ca() {
+    let expired = Authority::valid_until(2001);
+    let current = Authority::new();
+    let world = TestEdge::start(NO_SERVER, |config, catalog| {
+        config.ingress[1].clients.certificates = true;
+        trust(catalog, &current);
+        policy(catalog).certificates.as_mut().unwrap().authorities.push(expired.der.clone());
+    })
+    .await;
+    let client = |authority: &Authority| world.caller().with_certificate(authority.issue("billing", 1, 4000));
+
+    assert_eq!(who(&client(&current), Transport::Secure2).await, "billing");
+    assert!(who(&client(&expired), Transport::Secure2).await.contains("certificate is not accepted"));
 }
 
 #[tokio::test]
