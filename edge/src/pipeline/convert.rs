@@ -164,7 +164,7 @@ impl From<ParseError> for Rejection {
     }
 }
 
-/// Parses a call from a buffered body.
+/// Parses a call from a buffered body. The gateway's own calls have no `owner`.
 ///
 /// # Errors
 /// [`ParseError`] with the cause and a hint.
@@ -172,11 +172,12 @@ pub(crate) fn read_buffered(
     target: &CallTarget,
     headers: &HeaderMap,
     body: Bytes,
+    owner: Option<&wire::stored::ObjectOwner>,
 ) -> Result<ParsedCall, ParseError> {
     if target.verb.operation() != Operation::Infer {
         return read(target, body);
     }
-    let (tensors, fields) = TensorRequest::read(target, headers, body)?;
+    let (tensors, fields) = TensorRequest::read(target, headers, body, owner)?;
     Ok(ParsedCall {
         attachment: Some(Box::new(Attachment::Tensors(Arc::new(tensors)))),
         ..read(target, fields)?

@@ -59,7 +59,7 @@ pub(crate) async fn read_call(
     let call = if api == ClientApi::Responses {
         Box::pin(read_expanded(store, arrival, caller, json, &mut references)).await?
     } else if arrival.operation == Operation::Infer {
-        Box::pin(large::read_tensors(host, arrival, json)).await?
+        Box::pin(large::read_tensors(host, arrival, caller.owner(), json)).await?
     } else {
         large::read_call(host, target, json).await?
     };

@@ -49,6 +49,59 @@ async fn binary_tensors_reach_a_server_of_json_and_wrong_lengths_reach_none() {
 }
 
 #[tokio::test]
+async fn a_sequence_belongs_to_its_tenant() {
+    let stage = TwoEdgeSetup::start("dialect: triton, price: {input: 0, call: 0.000001}").await;
+    let sent_id = async |key: &str, id: Value| {
+        let body = json!({"parameters": {"sequence_id": id, "sequence_start": true}, "inputs": []});
+        let request = with(stage.post(INFER, body.to_string()), "authorization", &format!("Bearer {key}"));
+        let (told, sent) = stage.exchange(request, JSON, words("a").to_string()).await;
+        assert_eq!(told.json(), words("a"));
+        let sent: Value = serde_json::from_slice(sent.body()).unwrap();
+        assert_eq!(sent["parameters"]["sequence_start"], true);
+        sent["parameters"]["sequence_id"].clone()
+    };
+
+    for (id, next) in [(json!(7), json!(8)), (json!("call-7"), json!("call-8"))] {
+        let own = sent_id("sk-test", id.clone()).await;
+        assert_eq!(own.is_u64(), id.is_u64());
+        assert_eq!(sent_id("sk-test", id.clone()).await, own);
+        assert_ne!(sent_id("sk-test", next).await, own);
+        assert_ne!(sent_id("sk-other", id).await, own);
+        assert_ne!(sent_id("sk-other", own.clone()).await, own);
+    }
+    // These stand for no sequence.
+    for id in [json!(0), json!("")] {
+        assert_eq!(sent_id("sk-test", id.clone()).await, id);
+    }
+}
+
+#[tokio::test]
+async fn a_sequence_keeps_its_binary_tensors_and_has_one_id_in_both_protocols() {
+    let stage = TwoEdgeSetup::start("dialect: triton, price: {input: 0, call: 0.000001}").await;
+    let head = r#"{"parameters":{"sequence_id":7},"#.as_bytes();
+    let body = Bytes::from([head, &BINARY[1..]].concat());
+    let length = (body.len() - 8).to_string();
+    let message = json!({"model_name": "m", "parameters": {"sequence_id": 7}, "inputs": []});
+    let framed = LengthPrefix::Grpc.frame(&encoded(InferDirection::Request, &message));
+    let over_grpc = stage.post(&format!("{}ModelInfer", grpc::SERVICE_PREFIX), framed);
+    let received = async || {
+        let (sent, writer) = stage.next_request().await.answer(JSON);
+        writer.write(words("a").to_string());
+        let length = sent.headers().get(rest::JSON_LENGTH_HEADER).map(http::HeaderValue::as_bytes);
+        rest::read(InferDirection::Request, sent.body(), length, &mut ClientApi::Openai.losses()).unwrap()
+    };
+
+    let over_rest = with(stage.post(INFER, body), rest::JSON_LENGTH_HEADER, &length);
+    let (_told, first) = tokio::join!(stage.send(over_rest), received());
+    let over_grpc = with(over_grpc, "content-type", grpc::FRAMED_MEDIA_TYPE);
+    let (_told, second) = tokio::join!(stage.open_over(Transport::Plain2, over_grpc), received());
+
+    assert_eq!(first.to_json_by_name().unwrap(), r#"{"x":[1,2]}"#);
+    assert_eq!(first.parameters["sequence_id"], second.parameters["sequence_id"]);
+    assert_ne!(json!(first.parameters["sequence_id"].choice), 7);
+}
+
+#[tokio::test]
 async fn declared_tensors_are_told_and_held_to_both_ways() {
     let stage = TwoEdgeSetup::start("dialect: triton, price: {input: 0}, schema: {inputs: [{name: x, datatype: INT32, shape: [-1]}], outputs: [{name: y, datatype: BOOL, shape: []}]}").await;
     assert_eq!(

@@ -115,7 +115,8 @@ impl ParsedCall {
         let seed = dialect::view::tenant_seed(&caller.principal().tenant_id);
         let json =
             matches!(self.operation, Operation::Chat | Operation::Completions).then(|| self.json.clone());
-        let session = arrival.attribution.session.map(|session| chain_hash(seed, session)).or_else(|| {
+        let session = self.sequence().or(arrival.attribution.session);
+        let session = session.map(|session| chain_hash(seed, session)).or_else(|| {
             let mut ids = SESSION_HEADERS.into_iter().filter_map(|name| arrival.headers.get(name));
             json.as_ref()
                 .and_then(|_prompt| ids.find(|id| !id.is_empty()))

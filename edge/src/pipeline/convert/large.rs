@@ -9,6 +9,7 @@ use edge_core::plan::{ModelCandidate, RouteTable};
 use json::IndexedJson;
 use runtime::{BoxFuture, Host};
 use wire::catalog::Operation;
+use wire::stored::ObjectOwner;
 
 use super::continuation::Continuation;
 use super::repair::HistoryRepair;
@@ -77,10 +78,13 @@ pub(crate) async fn read_call(
 pub(crate) async fn read_tensors(
     host: &Host,
     arrival: &Arrival,
+    owner: ObjectOwner,
     json: &IndexedJson,
 ) -> Result<Box<ParsedCall>, Rejection> {
     if json.body().len() <= MAX_CONVERTED_BYTES {
-        return Ok(Box::new(super::read_buffered(&arrival.target, &arrival.headers, json.body().clone())?));
+        let call =
+            super::read_buffered(&arrival.target, &arrival.headers, json.body().clone(), Some(&owner))?;
+        return Ok(Box::new(call));
     }
     let target = arrival.target.clone();
     let headers = arrival.headers.clone();
@@ -90,7 +94,7 @@ pub(crate) async fn read_tensors(
         if end_user::is_mentioned(json.body()) {
             let _indexed = json.root();
         }
-        super::read_buffered(&target, &headers, json.body().clone()).map(Box::new)
+        super::read_buffered(&target, &headers, json.body().clone(), Some(&owner)).map(Box::new)
     });
     Ok(reading.await??)
 }

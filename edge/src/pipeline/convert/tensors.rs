@@ -1,16 +1,20 @@
-//! KServe V2 requests. A server that accepts the client's encoding receives the client's bytes.
+//! KServe V2 requests. A server that accepts the client's encoding receives the client's bytes, unless they name a sequence.
 
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::canon::{ConversionError, LossReport};
-use dialect::kserve::{self, InferDirection, InferMessage, grpc, rest};
+use dialect::kserve::{self, Choice, InferDirection, InferMessage, InferParameter, grpc, rest};
 use egress::Payload;
 use http::{HeaderMap, HeaderValue};
 use wire::catalog::{Dialect, Model};
+use wire::stored::ObjectOwner;
 
 use super::{Attachment, ParsedCall};
 use crate::ingress::{CallKind, CallTarget};
 use crate::pipeline::convert::write::SerializedCall;
+
+/// The parameter of Triton's sequence extension that selects a stateful model's state.
+const SEQUENCE_PARAM: &str = "sequence_id";
 
 /// A parsed KServe V2 request, with the client's original bytes and their encoding.
 #[derive(Debug)]
@@ -22,6 +26,7 @@ pub(super) struct TensorRequest {
     is_grpc: bool,
     /// Length of the JSON part, if binary tensors follow it.
     json_length: Option<usize>,
+    sequence: Option<u64>,
 }
 
 impl ParsedCall {
@@ -29,6 +34,12 @@ impl ParsedCall {
     pub(crate) fn tensor_texts(&self) -> Option<impl Iterator<Item = &str>> {
         let Some(Attachment::Tensors(tensors)) = self.attachment.as_deref() else { return None };
         Some(tensors.request.texts())
+    }
+
+    /// A hash of the sequence that the call belongs to.
+    pub(super) fn sequence(&self) -> Option<u64> {
+        let Some(Attachment::Tensors(tensors)) = self.attachment.as_deref() else { return None };
+        tensors.sequence
     }
 }
 
@@ -38,6 +49,7 @@ impl TensorRequest {
         target: &CallTarget,
         headers: &HeaderMap,
         body: Bytes,
+        owner: Option<&ObjectOwner>,
     ) -> Result<(Self, Bytes), ConversionError> {
         let is_grpc = matches!(target.verb, CallKind::Grpc | CallKind::GrpcStream);
         let mut losses = ClientApi::Openai.losses();
@@ -51,7 +63,39 @@ impl TensorRequest {
             if is_grpc { kserve::join_name(&request.model, &request.version) } else { target.model.clone() };
         let fields = serde_json::json!({"model": model, "stream": target.verb == CallKind::GrpcStream});
         let json_length = length_header.and_then(|length| length.to_str().ok()?.parse().ok());
-        Ok((Self { request, losses, body, is_grpc, json_length }, fields.to_string().into()))
+        let mut tensors = Self { request, losses, body, is_grpc, json_length, sequence: None };
+        if let Some(owner) = owner {
+            tensors.isolate_sequence(owner)?;
+        }
+        Ok((tensors, fields.to_string().into()))
+    }
+
+    /// Replaces the id of a sequence by its hash with the owner, because a server has one set of ids for all its clients.
+    fn isolate_sequence(&mut self, owner: &ObjectOwner) -> Result<(), ConversionError> {
+        let Some(InferParameter { choice: Some(id) }) = self.request.parameters.get_mut(SEQUENCE_PARAM)
+        else {
+            return Ok(());
+        };
+        let given = serde_json::json!(id);
+        // These stand for no sequence.
+        if given == 0 || given == "" {
+            return Ok(());
+        }
+        let digest = blake3::hash(serde_json::json!([owner, given]).to_string().as_bytes());
+        // Positive also as a signed number, which is how gRPC carries it.
+        let number =
+            digest.as_bytes().first_chunk().map_or(0, |bytes| i64::from_le_bytes(*bytes) & i64::MAX).max(1);
+        *id = if given.is_string() { Choice::Text(digest.to_string()) } else { Choice::Int(number) };
+        self.sequence = Some(number.cast_unsigned());
+        let pieces = if self.is_grpc {
+            grpc::write(InferDirection::Request, &self.request)
+        } else {
+            let body = rest::rewrite_request(&self.request, self.json_length.is_some())?;
+            self.json_length = body.json_length;
+            body.pieces
+        };
+        self.body = pieces.concat().into();
+        Ok(())
     }
 
     pub(super) const fn len(&self) -> usize {

@@ -98,6 +98,14 @@ pub fn write_request(request: &InferMessage, binary: bool) -> Result<RestBody, C
     write_request_start(request, binary, 0)
 }
 
+/// Writes a request that was [`read`] and edited, with `binary` inputs or none. Its outputs keep the form that it asks for.
+///
+/// # Errors
+/// [`ConversionError`] names a tensor that JSON cannot hold.
+pub fn rewrite_request(request: &InferMessage, binary: bool) -> Result<RestBody, ConversionError> {
+    write(InferDirection::Request, request, 0, |_name| binary)
+}
+
 /// Writes a request whose last tensor has `following` more bytes, which the caller appends. Those need `binary`.
 pub(super) fn write_request_start(
     request: &InferMessage,

@@ -75,7 +75,7 @@ fn tensor_call(target: &CallTarget, inputs: &[TensorSpec]) -> Result<ParsedCall,
     let head = json!({ "inputs": described }).to_string();
     let mut headers = HeaderMap::new();
     headers.insert(JSON_LENGTH_HEADER, head.len().into());
-    convert::read_buffered(target, &headers, [head.as_bytes(), &data].concat().into()).map_err(describe)
+    convert::read_buffered(target, &headers, [head.as_bytes(), &data].concat().into(), None).map_err(describe)
 }
 
 /// A WAV file with one second of 16-bit silence, at the model's rate and channels.
