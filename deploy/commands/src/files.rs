@@ -145,7 +145,7 @@ pub(crate) fn read_limited(path: &Path, max_bytes: u64) -> Result<String, CliErr
 pub(crate) fn read_secret(path: &Path, max_bytes: u64) -> Result<String, CliError> {
     let text = read_limited(path, max_bytes)?;
     let secret = egress::secret_file::parse(path, &text);
-    secret.map(str::to_owned).map_err(|why| CliError::new(crate::failure::ExitReason::Invalid, why))
+    secret.map(str::to_owned).map_err(|why| CliError::new(ExitReason::Invalid, why))
 }
 
 /// Like [`read`], for standard input.

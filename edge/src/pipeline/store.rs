@@ -235,8 +235,9 @@ impl ResponseStore {
         self.quota.lock().sweep(self.node.host.now());
         let is_allowed = |name: &TenantName, has_prompts: bool| {
             snapshot.catalog().tenants.get(name).is_none_or(|tenant| {
-                tenant.steering.residency.allows(snapshots.home())
-                    && !(has_prompts && tenant.storage.discards_responses)
+                (tenant.steering.residency.allows(snapshots.home())
+                    && !(has_prompts && tenant.storage.discards_responses))
+                    || !snapshots.may_erase(&tenant.id())
             })
         };
         let erased = self.turns.lock().sweep(now, |name| is_allowed(name, true));

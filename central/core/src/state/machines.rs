@@ -175,7 +175,8 @@ impl ReplicatedState {
             let edges = nodes.iter().filter(|(role, _name)| *role == Role::Edge).map(|(_role, name)| name);
             let running = edges.filter(|name| self.registry.edges.get(*name).is_some_and(|edge| !edge.left));
             let running_edges = running.cloned().collect_set();
-            let removal = Removal { nodes, running_edges, region: None, drained_at: now.at };
+            let removal =
+                Removal { nodes, running_edges, region: None, drained_at: now.at, objects: None.into() };
             self.registry.removals.insert(format!("machine {machine}"), removal);
         }
     }

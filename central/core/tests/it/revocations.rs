@@ -31,7 +31,7 @@ fn revoked(text: &str) -> Value {
         let context = RevocationContext {
             current: &IndexedCatalog::default().successor(catalog.clone()),
             previous: &before.objects().map(|object| object.id().to_string()).collect(),
-            machines: &std::collections::BTreeSet::new(),
+            machines: &BTreeSet::new(),
             author: &Principal::Certificate("op".parse().unwrap()),
             level: wire::LEVEL,
             now: WallMs::from_millis(1),

@@ -179,6 +179,6 @@ impl Keeper {
             });
             host.sleep(RENEWAL_INTERVAL).await;
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 }

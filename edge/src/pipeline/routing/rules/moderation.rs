@@ -38,7 +38,10 @@ impl ModerationRestriction {
             let is_in_house = !rule.allows(RuleException::Moderation)
                 && targets.candidates().all(|target| target.model.provider.is_none());
             if is_in_house || rule.deny.is_some() {
-                let refusal = rule.deny.clone().map_or(RuleRefusal::Moderation, RuleRefusal::Denied);
+                let refusal = rule
+                    .deny
+                    .clone()
+                    .map_or(RuleRefusal::Moderation, |message| RuleRefusal::Denied(message, None));
                 return Some(Self { rule: rule.name.clone(), refusal });
             }
         }
