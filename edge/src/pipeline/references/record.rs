@@ -121,7 +121,7 @@ impl ResponseRecorder {
                     if self.persist().await.is_err() {
                         let form = ClientFormat { api: self.api, ..ClientFormat::default() };
                         sender.send(unsaved().event(form)).await;
-                        return BodyEnd::Aborted;
+                        return BodyEnd::Complete;
                     }
                     sender.send(events).await;
                 }

@@ -49,6 +49,10 @@ struct Sizes {
 }
 
 impl Sizes {
+    fn is_tight(self, limit: u64) -> bool {
+        self.estimate().iter().chain(&self.listed).any(|bytes| *bytes >= limit - limit / 16)
+    }
+
     const fn estimate(self) -> [u64; 2] {
         let [turns, ids] = self.listed;
         [turns.saturating_add_signed(self.added[0]), ids.saturating_add_signed(self.added[1])]
@@ -116,6 +120,10 @@ impl BucketRecords {
     /// records and counts the others.
     pub(crate) async fn sweep(&self, tenant: &TenantId, is_due: bool) -> io::Result<()> {
         let limit = self.bucket.config.response_bytes as u64;
+        let known = self.retention.sizes.lock().get(tenant).copied().unwrap_or_default();
+        if !is_due && known.added == [0, 0] && !known.is_tight(limit) {
+            return Ok(());
+        }
         let key = tenants::key(SIZES, tenant, "");
         let listed =
             self.bucket.get(&key).await?.and_then(|object| decode::<Vec<u64>>(&object.body)?.try_into().ok());
@@ -126,9 +134,7 @@ impl BucketRecords {
             *sizes
         };
         let changed = before.added.iter().map(|bytes| bytes.unsigned_abs()).sum::<u64>();
-        let is_tight =
-            before.estimate().iter().chain(&before.listed).any(|bytes| *bytes >= limit - limit / 16);
-        if !is_due && changed < limit / 16 && !(is_tight && changed > 0) {
+        if !is_due && changed < limit / 16 && !(before.is_tight(limit) && changed > 0) {
             return Ok(());
         }
         let (uses, sources) = self.read_uses(tenant).await?;
