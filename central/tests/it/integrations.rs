@@ -88,7 +88,7 @@ async fn every_kind_of_rollback_restores_the_url_of_a_webhook() {
     let apply = async |path: &str, more: &str| {
         let file =
             format!("integrations: [{{name: a, webhook: {{url: '{origin}/{path}', format: slack{more}}}}}]");
-        post("/v1/apply", crate::files(&file)).await.unwrap()["epoch"].as_u64().unwrap()
+        post("/v1/apply", files(&file)).await.unwrap()["epoch"].as_u64().unwrap()
     };
     let path = async || {
         post("/v1/webhooks/a/test", json!({})).await.unwrap();
@@ -114,7 +114,7 @@ async fn every_kind_of_rollback_restores_the_url_of_a_webhook() {
     assert!(post("/v1/rollback", json!({"change": epoch})).await.unwrap_err().contains("changed again"));
 
     let provider = |secret: &str| {
-        crate::files(&format!("providers: [{{name: p, base_url: '{origin}', credential: {secret}}}]"))
+        files(&format!("providers: [{{name: p, base_url: '{origin}', credential: {secret}}}]"))
     };
     let before = post("/v1/apply", provider("one")).await.unwrap()["epoch"].as_u64().unwrap();
     post("/v1/apply", provider("two")).await.unwrap();

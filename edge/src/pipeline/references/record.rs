@@ -238,7 +238,7 @@ impl ResponseRecorder {
     /// model server must have confirmed that it stores responses.
     fn copy(&self, id: &str, echoed: Option<&[u8]>) -> Option<UpstreamCopy> {
         let upstream = self.upstream.lock().clone()?;
-        let is_stored = echoed.map_or(upstream.provider.is_some(), |store| store != b"false");
+        let is_stored = echoed.map_or_else(|| upstream.provider.is_some(), |store| store != b"false");
         let id = self.upstream_id.get().map_or(id, String::as_str);
         let is_readable = self.store.node.host.formats().supports(Feature::DurableResponses);
         (is_stored && is_readable && !id.contains(GATEWAY_MARK))
