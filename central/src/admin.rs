@@ -19,6 +19,8 @@ mod credit;
 mod currency;
 mod dns;
 mod edit;
+mod erasure;
+mod evacuation;
 mod fan_out;
 mod guardrail_test;
 mod guardrails;
@@ -189,6 +191,7 @@ fn route_table() -> Routes {
     guardrails::routes(&mut routes);
     guardrail_test::routes(&mut routes);
     content_log::routes(&mut routes);
+    erasure::routes(&mut routes);
     mcp::routes(&mut routes);
     audit::routes(&mut routes);
     live::routes(&mut routes);

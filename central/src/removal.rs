@@ -1,7 +1,9 @@
 //! The leader's task that carries out the recorded removals of machines and regions.
 //!
-//! After the drain, the members leave central one by one. The running edges are then told to stop, so that they return
-//! their credit and receipts. Only then are the certificates revoked.
+//! After the drain, the stored [`objects`] move, and the members leave central one by one. The running edges are then told
+//! to stop, so that they return their credit and receipts. Only then are the certificates revoked.
+
+pub(crate) mod objects;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,6 +34,10 @@ pub(crate) async fn run(mesh: StatusCollector) {
         });
         stopping_since.retain(|target: &String, _since| due.contains_key(target));
         for (target, removal) in due {
+            if removal.objects.is_some() {
+                Box::pin(objects::advance(&mesh, &target, &removal)).await;
+                continue;
+            }
             if !Box::pin(remove_members(&mesh, &removal.nodes)).await {
                 continue;
             }

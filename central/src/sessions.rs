@@ -5,6 +5,7 @@
 //! never from its messages. Every ledger change is proposed to the log, and an edge is sent only what is committed.
 
 pub(crate) mod claims;
+pub(crate) mod erasure;
 mod inbox;
 mod recovery;
 mod reports;

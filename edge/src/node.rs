@@ -177,9 +177,9 @@ impl BoundEdge {
         let _disk_probe = host.start_disk_probe(&self.config.data);
         let mut running = self.start(&drain, &background_stop).await?;
         tracing::info!(node = %running.edge.node.name, region = %running.edge.node.region, "the edge is serving");
-        let ended = running.wait_for_stop(&stop).await;
+        let ended = running.wait_for_drain(&stop).await;
         let lame_duck = lame_duck.max(running.edge.dns_cached_until.lock().since(host.now()));
-        if matches!(ended, Ok(()) | Err(NodeError::Removed)) && !lame_duck.is_zero() {
+        if matches!(ended, None | Some(Ok(()) | Err(NodeError::Removed))) && !lame_duck.is_zero() {
             tracing::info!(
                 for_ms = lame_duck.as_millis(),
                 "shutdown requested; reporting not ready during the lame-duck period"
@@ -189,8 +189,14 @@ impl BoundEdge {
         }
         tracing::info!("the edge drains: it refuses new requests and finishes those in progress");
         draining.stop();
-        running.drain().await;
-        ended.and(running.shut_down(&background).await)
+        let left = running.drain().await;
+        let is_lost = ended.is_some() && left > 0 && running.objects.is_stop_final();
+        let ended = match ended {
+            Some(ended) => ended,
+            None => running.evacuate(&stop).await,
+        };
+        ended.and(running.shut_down(&background).await)?;
+        if is_lost { Err(NodeError::ObjectsLeft(left)) } else { Ok(()) }
     }
 
     /// Starts to serve. `drain` ends the intake of calls, and `background` the tasks that outlive the last call.
@@ -341,7 +347,7 @@ async fn start_background_tasks(
     regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));
     drop(host.spawn("resumption", crate::api::responses::resume::watch(Arc::clone(edge))));
-    erasure::start(edge, objects, &config.data, background.clone());
+    erasure::start(edge, objects, background.clone());
     siblings::share_chunks(Arc::clone(edge), background.clone());
     drop(host.spawn("readiness", readiness::watch(Arc::clone(edge), background.clone())));
     watch_tokenizers(edge, config.tokenizers.clone(), background.clone());

@@ -10,6 +10,7 @@ pub(crate) mod budgets;
 pub(crate) mod external;
 pub(crate) mod guardrails;
 pub(crate) mod isolated;
+mod permits;
 mod principals;
 pub(crate) mod resolutions;
 pub(crate) mod rollouts;
@@ -31,6 +32,7 @@ use wire::catalog::{Budget, BudgetScope, Catalog, Route};
 use wire::control::NodeAddr;
 
 use budgets::ModelBudgets;
+use permits::ErasurePermits;
 pub use principals::{Principal, SharedLimiter};
 use principals::{PrincipalIndex, carry_over};
 use token_cache::KeyRequests;
@@ -240,6 +242,7 @@ struct SnapshotStoreInner {
     changes: watch::Sender<u64>,
     installing: Lock<()>,
     key_requests: KeyRequests,
+    permits: ErasurePermits,
 }
 
 impl SnapshotStore {
@@ -254,6 +257,7 @@ impl SnapshotStore {
             changes: watch::channel(0).0,
             installing: Lock::default(),
             key_requests: KeyRequests::default(),
+            permits: ErasurePermits::default(),
         }))
     }
 
@@ -272,6 +276,16 @@ impl SnapshotStore {
     /// Whether the current configuration has this tenant.
     pub(crate) fn has_tenant(&self, id: &base::TenantId) -> bool {
         self.0.current.load().catalog.has_tenant(id)
+    }
+
+    /// Whether all content of a missing tenant may be erased, or that which the settings of a present one exclude. If not,
+    /// central is asked.
+    pub(crate) fn may_erase(&self, id: &base::TenantId) -> bool {
+        self.0.permits.allow(id, &self.0.current.load().catalog)
+    }
+
+    pub(crate) fn permits(&self) -> &ErasurePermits {
+        &self.0.permits
     }
 
     /// Whether data that a key stored at this edge may be sent to a region, given that its country of origin is

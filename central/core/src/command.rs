@@ -134,6 +134,8 @@ pub enum Command {
     Removal(Only<4, Box<crate::removal::RemovalCommand>>),
     /// An operator sets these restrictions of an object to the values that they already have.
     Impose(Only<4, Box<(ObjectId, BTreeSet<String>)>>),
+    /// An operator lets edges erase content before its grace period ends.
+    Erase(Only<5, crate::tenants::retention::Erasure>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Era, Name, NodeId, RegionName, Role, WallMs};
+use base::{Era, Name, NodeId, Only, RegionName, Role, Since, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
 use wire::control::NodeAddr;
@@ -23,6 +23,17 @@ pub struct Removal {
     pub region: Option<RegionName>,
     /// The end of the drain. No node stops earlier.
     pub drained_at: WallMs,
+    /// Present until the edges' stored objects have moved. No node is removed earlier.
+    pub objects: Since<5, Option<ObjectMove>>,
+}
+
+/// What a removal does about stored objects that cannot move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ObjectMove {
+    /// It waits.
+    Required,
+    /// It gives them up.
+    Forced,
 }
 
 /// The nodes that remain after central has lost its majority.
@@ -45,6 +56,8 @@ pub enum RemovalCommand {
     Finish(String),
     /// Begins an era. A survivor writes it into its own log, together with the new membership.
     Recover(Survivors),
+    /// Replaces [`Removal::objects`], unless they have moved.
+    SetMove(Only<5, (String, Option<ObjectMove>)>),
 }
 
 /// A member of central, as far as a removal concerns it.

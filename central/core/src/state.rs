@@ -84,6 +84,7 @@ pub struct ReplicatedState {
     deleted_apps: Since<3, crate::tenants::apps::DeletedApps>,
     renamed_regions: Since<4, BTreeMap<base::RegionName, base::RegionName>>,
     imposed: Since<4, crate::access::ImposedRestrictions>,
+    retention: Since<5, crate::tenants::retention::Retention>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -176,6 +177,7 @@ impl ReplicatedState {
             Command::Acme(command) => self.change_acme(command, effects),
             Command::RefreshCredential(refresh) => self.refresh_credential(refresh, effects),
             Command::Rollout(command) => self.change_rollouts(now, command, effects),
+            Command::Erase(erasure) => self.erase(erasure),
             Command::PurgeCache(purge) => self.purge_cache(now, purge, effects),
             Command::ApproveTools(change) => self.change_approvals(now, change, effects),
             Command::Verified(run) => self.record_verification(now, run, effects),

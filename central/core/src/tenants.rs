@@ -4,6 +4,7 @@
 //! backup lacks gets its id, and its content at the edges, back when its files are applied again.
 
 pub(crate) mod apps;
+pub mod retention;
 
 use std::sync::Arc;
 
@@ -30,6 +31,11 @@ impl UsedNames {
     #[must_use]
     pub fn held_since(&self, name: &str) -> Revision {
         self.0.get(name).map(|used| used.created).unwrap_or_default()
+    }
+
+    /// Whether a tenant with this id has left the configuration, rather than being lost by a restore.
+    pub(crate) fn has_ended(&self, id: &TenantId) -> bool {
+        self.0.get(&id.name).is_some_and(|used| id.generation < used.next_generation)
     }
 
     /// Gives the tenants of `next` their generations: those of `current`, and new ones for new tenants.
@@ -89,9 +95,11 @@ pub(crate) fn carry_over(next: &mut Catalog, current: &Catalog) {
 /// The warning of a plan that removes a tenant.
 pub(crate) fn removal_warning(id: &ObjectId) -> Option<String> {
     matches!(id, ObjectId::Tenant(_)).then(|| {
-        "its admin tokens are revoked, and edges erase its files, batches, stored responses and logs; a rollback does \
-         not bring those back"
-            .to_owned()
+        format!(
+            "its admin tokens are revoked. A deletion erases its files, batches, stored responses and logs at once; if it \
+             only leaves the files or is rolled back, edges keep them for {} days",
+            retention::GRACE_PERIOD.as_secs() / 86_400
+        )
     })
 }
 

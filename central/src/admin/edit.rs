@@ -98,15 +98,16 @@ impl AdminState {
         // Edits take turns, so that they do not use up their attempts on conflicts with each other.
         let _turn = self.large_files.lock().await;
         let ids = &self.find_objects(by, request).await?;
-        self.commit_change(by, |current| async move {
+        let step = |current| async move {
             let removal = self.removal(by, &current, ids).await?;
             if !removal.faults.is_empty() {
                 let message = "nothing was deleted; delete or change the dependent objects first:";
                 return Err(AdminError::invalid(message, removal.faults));
             }
             self.edit_step(by, request, removal)
-        })
-        .await
+        };
+        let done = self.commit_change(by, step).await?;
+        self.finish_deletion(&Vec::from_iter(ids.iter().cloned()), done).await
     }
 
     async fn set_fields(

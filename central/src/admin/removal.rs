@@ -40,12 +40,14 @@ async fn list(State(admin): SharedState) -> ApiResult<Vec<api::PendingRemoval>> 
     for (target, removal) in admin.consensus.read(|state| state.registry().removals.0.clone()) {
         let step = match member_step(&admin.overview.members().await, &removal.nodes) {
             _any if admin.consensus.wall() < removal.drained_at => "moving traffic to other regions",
+            _any if removal.objects.is_some() => "moving stored objects to other regions",
             MemberStep::Blocked => "waiting until a majority of the other members runs",
             MemberStep::Promote(_) | MemberStep::Transfer(_) | MemberStep::Remove(_) => "leaving central",
             MemberStep::Done if removal.running_edges.is_empty() => "revoking certificates",
             MemberStep::Done => "waiting for nodes to finish their requests and return their credit",
         };
-        rows.push(api::PendingRemoval { target, step: step.to_owned() });
+        let obstacle = crate::removal::objects::obstacle(&admin.overview, &removal).await;
+        rows.push(api::PendingRemoval { target, step: step.to_owned(), obstacle });
     }
     Ok(Json(rows))
 }
@@ -64,6 +66,8 @@ async fn begin(
             audit(&by, "remove", &response.target, &done);
         }
         done?;
+    } else if request.force && !request.dry_run {
+        admin.force_move(&response.target).await?;
     }
     Ok(Json(response))
 }
@@ -136,6 +140,7 @@ impl AdminState {
                  or add one with `portolan regions add`"
             )));
         }
+        let objects = self.plan_move(request, &nodes, &leaving).await.map_err(|why| refusal(&why))?.into();
         if request.dry_run {
             return Ok(());
         }
@@ -147,7 +152,7 @@ impl AdminState {
             self.commit_removal_step(Command::Steer(drain)).await?;
             drained_at = drained_at.plus(DRAIN_DURATION);
         }
-        let removal = Removal { nodes, running_edges, region: request.region.clone(), drained_at };
+        let removal = Removal { nodes, running_edges, region: request.region.clone(), drained_at, objects };
         let begin = RemovalCommand::Begin(target.to_owned(), removal);
         self.commit_removal_step(Command::Removal(Only(Box::new(begin)))).await
     }

@@ -204,7 +204,7 @@ impl AdminState {
                 clauses = format!("; replaced secrets stay invalid (keys affected: {count}){clauses}");
             }
             if let count @ 1.. = current.tenants.diff(&content.tenants).filter(|one| one.new.is_none()).count() {
-                clauses = format!("; edges erase the content of the tenants that it lacks ({count}){clauses}");
+                clauses = format!("; the content of the tenants that it lacks ({count}) becomes unreachable{clauses}");
             }
             if kept_tenants > 0 && reach == Reach::Mesh {
                 clauses = format!("; later tenants with minted keys stay ({kept_tenants}){clauses}");

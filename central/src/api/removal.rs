@@ -10,7 +10,7 @@ pub struct RemovalRequest {
     /// A machine that no longer runs, or one of its nodes.
     pub machine: Option<Name>,
     pub region: Option<RegionName>,
-    /// Removes a region even if some requests then have no target.
+    /// Removes a region even if some requests then have no target, and gives up the stored objects that cannot move.
     pub force: bool,
     /// Only checks the request.
     pub dry_run: bool,
@@ -38,6 +38,9 @@ pub struct PendingRemoval {
     pub target: String,
     /// The current step, for people.
     pub step: String,
+    /// Why stored objects cannot move. The removal waits until that ends, or until it is repeated with `force`.
+    #[serde(default)]
+    pub obstacle: Option<String>,
 }
 
 /// Request body of `POST /v1/recovery`.

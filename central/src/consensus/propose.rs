@@ -306,6 +306,7 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::ServerRegistration(_)
         | Command::RefreshCredential(_)
         | Command::Rollout(_)
+        | Command::Erase(_)
         | Command::FeedRead(_)
         | Command::KeySetFetched(_)
         | Command::Events(_)

@@ -17,7 +17,7 @@ use crate::identities::NodeIssuer;
 use crate::regions::RegionScheduler;
 use crate::relay::ProviderRelay;
 use crate::sessions::EdgeSessions;
-use crate::sessions::{claims, spend};
+use crate::sessions::{claims, erasure, spend};
 use crate::status::StatusCollector;
 use crate::usage::UsageService;
 
@@ -172,7 +172,9 @@ impl MeshAcceptor {
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
             StreamPurpose::Identity(_) => self.issuer.serve(connection, sender, receiver).await,
             StreamPurpose::Registration(_) => self.regions.serve_registration(peer, sender, receiver).await,
-            StreamPurpose::Spend(_) => spend::serve(&self.consensus, &self.sessions, sender, receiver).await,
+            StreamPurpose::Spend(_) | StreamPurpose::Erasure(_) => {
+                self.read_state(opening, sender, receiver).await
+            }
             StreamPurpose::Capture(_) => {
                 self.relay.egress().serve_capture_command(connection, (sender, receiver)).await
             }
@@ -197,6 +199,20 @@ impl MeshAcceptor {
             | StreamPurpose::Playground(_)
             | StreamPurpose::Sibling(_)
             | StreamPurpose::Health => Ok(()),
+        }
+    }
+
+    /// Answers an edge's question about the replicated state.
+    async fn read_state(
+        &self,
+        opening: StreamPurpose,
+        sender: FrameSender,
+        receiver: FrameReceiver,
+    ) -> Result<(), MeshError> {
+        if matches!(opening, StreamPurpose::Erasure(_)) {
+            erasure::serve(&self.host, &self.consensus, sender, receiver).await
+        } else {
+            spend::serve(&self.consensus, &self.sessions, sender, receiver).await
         }
     }
 
@@ -247,6 +263,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Identity(_)
         | StreamPurpose::Registration(_)
         | StreamPurpose::Spend(_)
+        | StreamPurpose::Erasure(_)
         | StreamPurpose::Clock(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)

@@ -286,6 +286,8 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: content::ContentCommand,
     },
+    /// Erase now the files, batches, responses and logs that edges keep for a grace period
+    EraseTenant(content::EraseArgs),
     /// List and approve the tools of MCP servers
     Mcp {
         #[command(subcommand)]

@@ -108,6 +108,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Dns { command } => commands::dns::run(&command),
         Command::Cache { command } => commands::cache::run(&command),
         Command::Content { command } => commands::content::run(&command),
+        Command::EraseTenant(options) => commands::content::erase(&options),
         Command::Mcp { command } => commands::mcp::run(&command),
         Command::Guardrails(arguments) => commands::guardrails::run(&arguments),
         Command::Capture { command } => commands::capture::run(&command),

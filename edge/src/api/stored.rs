@@ -19,6 +19,7 @@ mod transfer;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::{Code, Role, TenantId};
@@ -60,6 +61,8 @@ pub(crate) struct StoredObjects {
     transfers: WaitGroup,
     /// Signalled when the drain is over. Batches then abandon their open calls.
     drained: StopHandle,
+    deregisters: bool,
+    pub(crate) evacuation: handover::evacuation::Evacuation,
 }
 
 impl StoredObjects {
@@ -75,6 +78,8 @@ impl StoredObjects {
             running: Lock::default(),
             transfers: WaitGroup::new(),
             drained: StopHandle::new().0,
+            deregisters: config.deregister,
+            evacuation: Default::default(),
         }
     }
 
@@ -99,10 +104,15 @@ impl StoredObjects {
         Ok(all.into())
     }
 
+    /// Whether no later process will serve what a stop leaves on the disk.
+    pub(crate) fn is_stop_final(&self) -> bool {
+        self.deregisters || self.evacuation.has_begun() || self.edge.node.is_removed.load(Ordering::Relaxed)
+    }
+
     /// Whether the node is about to stop, and so takes on no other edge's work.
     fn is_stopping(&self) -> bool {
         let node = &self.edge.node;
-        node.draining.is_requested() || node.lame_duck.load(std::sync::atomic::Ordering::Relaxed)
+        node.draining.is_requested() || node.lame_duck.load(Ordering::Relaxed)
     }
 }
 

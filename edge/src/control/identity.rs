@@ -96,7 +96,7 @@ impl ControlClient {
             );
         }
         match finished {
-            Ok(Ok(true)) => tracing::info!("the edge is deregistered; its data directory may be deleted"),
+            Ok(Ok(true)) => tracing::info!("the edge is deregistered"),
             Ok(Err(error)) => return Err(error),
             Err(runtime::Elapsed) if !self.session.is_settled() => return Err(ControlError::Unsettled),
             Ok(Ok(false)) if !self.options.deregister => {}

@@ -1,43 +1,42 @@
 //! Erases what this edge holds for deleted tenants.
 //!
-//! Content in memory goes as soon as the configuration lacks its tenant. Content on disk goes only with [`evidence`] of a
-//! deletion; without it, the content is unreachable, and stays until it expires or its tenant returns.
+//! Content in memory goes as soon as the configuration lacks its tenant. Stored content is unreachable from then on, and
+//! goes once central permits it.
 
-mod evidence;
-
+use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, KeyHash, Mono, TenantId};
+use base::{Feature, KeyHash, Mono, TenantId};
 use runtime::StopToken;
+use wire::exchange::ERASURE;
 
 use crate::api::stored::{self, StoredObjects};
 use crate::pipeline::services::Edge;
 use crate::reuse::Retention;
 use crate::snapshot::ConfigSnapshot;
-use evidence::SeenTenants;
 
 /// The interval between sweeps after a deletion or a disk error.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// Sweeps go on for this long after a deletion, because calls and uploads in progress may still store something.
 const SWEEP_PERIOD: Duration = Duration::from_secs(3_600);
-const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval at which central is asked while this edge has content that waits for a permit.
+const QUESTION_INTERVAL: Duration = Duration::from_secs(2);
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
+const TENANTS_PER_QUESTION: usize = 1_024;
 
 /// Follows the configuration until `stop`. The saved configuration must be installed, and central not yet connected.
-pub(super) fn start(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, data: &Path, stop: StopToken) {
+pub(super) fn start(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, stop: StopToken) {
     let own = Arc::clone(edge);
     let objects = Arc::clone(objects);
-    let path = data.join("tenants");
-    let started = edge.host.now();
     let saved = edge.snapshots.load();
     drop(edge.host.spawn("erasure", async move {
         tokio::select! {
             biased;
             () = stop.requested() => {}
             () = erase_from_memory(&own, saved) => {}
-            () = erase_from_disk(&own, &objects, &path, started) => {}
+            () = erase_from_disk(&own, &objects) => {}
         }
     }));
 }
@@ -87,48 +86,69 @@ async fn sweep_results(edge: &Edge, current: Arc<ConfigSnapshot>, deleted: Vec<T
     let _done_or_stopped = sweeping.await;
 }
 
-async fn erase_from_disk(edge: &Edge, objects: &Arc<StoredObjects>, path: &Path, started: Mono) {
+async fn erase_from_disk(edge: &Edge, objects: &Arc<StoredObjects>) {
     let host = &edge.host;
     let snapshots = &edge.snapshots;
-    let mut changes = edge.snapshots.watch();
-    let mut previous = snapshots.load();
-    let mut seen = SeenTenants::load(host, path).await;
-    seen.add(&ConfigSnapshot::default(), &previous);
-    // After a crash, the saved configuration may be older than a tenant whose files are on disk.
-    let is_confirmed =
-        |now: Mono| snapshots.age(now) < now.since(started) && snapshots.load().epoch() > Epoch(0);
-    while !is_confirmed(host.now()) {
-        let _changed_or_due = host.timeout(CONFIRMATION_POLL_INTERVAL, changes.next()).await;
-    }
+    let mut changes = snapshots.watch();
+    let mut previous = Arc::<ConfigSnapshot>::default();
     let mut schedule = SweepSchedule::once();
+    let mut next_question = host.now();
     loop {
         let current = snapshots.load();
-        seen.add(&previous, &current);
-        if let Err(error) = seen.save(host, path).await {
-            tracing::warn!(%error, "cannot save the list of tenants");
-        }
-        if evidence::may_show_deletion(previous.catalog(), current.catalog()) {
+        if !previous.catalog().tenants_missing_in(current.catalog()).is_empty() {
             schedule.restart(host.now());
         }
-        // A rollback may bring a tenant back during the sweep.
-        let is_deleted = |id: &TenantId| seen.is_deleted(id, &current) && !snapshots.has_tenant(id);
-        if schedule.take_due(host.now())
-            && let Err(error) = sweep(edge, objects, &is_deleted).await
+        if snapshots.age(host.now()) < Duration::MAX
+            && schedule.take_due(host.now())
+            && let Err(error) = sweep(edge, objects).await
         {
             tracing::warn!(%error, "cannot erase the content of deleted tenants; retrying");
             schedule.next = Some(host.now() + SWEEP_INTERVAL);
         }
         previous = current;
-        let _changed_or_due = host.timeout(SWEEP_INTERVAL, changes.next()).await;
+        if host.now() >= next_question {
+            next_question = host.now() + QUESTION_INTERVAL;
+            if Box::pin(renew_permits(edge)).await {
+                schedule.next = Some(host.now());
+                continue;
+            }
+        }
+        let _changed_or_due = host.timeout(next_question.since(host.now()), changes.next()).await;
     }
 }
 
+/// Returns whether a permit is new.
+async fn renew_permits(edge: &Edge) -> bool {
+    let permits = edge.snapshots.permits();
+    let mut has_new = false;
+    for asked in permits.questions(edge.host.now()).chunks(TENANTS_PER_QUESTION) {
+        let snapshot = edge.snapshots.load();
+        let granted = ask_central(edge, &snapshot, asked).await;
+        has_new |= permits.replace(asked, &granted, snapshot.catalog(), edge.host.now());
+    }
+    has_new
+}
+
+/// Asks the connected central nodes, nearest first, until one answers.
+async fn ask_central(edge: &Edge, snapshot: &ConfigSnapshot, tenants: &[TenantId]) -> BTreeSet<TenantId> {
+    let question = (snapshot.stamp().era, snapshot.epoch(), tenants.to_vec());
+    let is_supported = edge.host.formats().supports(Feature::ObjectRetention);
+    let links = edge.dispatcher.links();
+    for link in links.central().iter().filter(|link| is_supported && link.rtt.is_some()) {
+        let reply =
+            edge.dispatcher.mesh().request(&link.address(), &ERASURE, &question, QUESTION_TIMEOUT).await;
+        if let Ok(Some(granted)) = reply {
+            return granted.into_iter().collect();
+        }
+    }
+    BTreeSet::new()
+}
+
 /// A store that fails or is slow does not hold up the others.
-async fn sweep(
-    edge: &Edge,
-    objects: &Arc<StoredObjects>,
-    is_deleted: &(dyn Fn(&TenantId) -> bool + Sync),
-) -> io::Result<()> {
+async fn sweep(edge: &Edge, objects: &Arc<StoredObjects>) -> io::Result<()> {
+    let snapshots = &edge.snapshots;
+    let is_deleted = &|id: &TenantId| !snapshots.has_tenant(id) && snapshots.may_erase(id);
+    edge.responses.sweep(snapshots);
     let ((), files, content, failures) = futures_util::future::join4(
         edge.responses.erase(is_deleted),
         stored::erase(objects, is_deleted),

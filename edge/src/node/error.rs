@@ -41,6 +41,12 @@ pub enum NodeError {
         "this edge was removed from the mesh; to use the machine again, join with a new token and an empty directory"
     )]
     Removed,
+    /// An edge that leaves for good still has stored objects.
+    #[error(
+        "no other edge took {0} stored objects, because none within their tenants' residency runs and has room; keep the data \
+         directory, and start the edge again to serve them"
+    )]
+    ObjectsLeft(usize),
     /// A task that the edge cannot serve without has panicked.
     #[error("an essential task panicked; start the edge again, and report the log as a bug")]
     Panicked,

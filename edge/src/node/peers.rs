@@ -150,7 +150,8 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
         let origin = connection.clone();
         match opening {
             StreamPurpose::EdgeQuery(_) => {
-                for_central("query", Box::pin(queries::serve(edge, peer.region.clone(), sender, receiver)));
+                let serving = queries::serve(server.clone(), peer.region.clone(), sender, receiver);
+                for_central("query", Box::pin(serving));
             }
             StreamPurpose::Call => {
                 let permit = server.calls.enter_unless_draining(&server.edge.node.draining).await;
@@ -217,6 +218,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Identity(_)
             | StreamPurpose::Registration(_)
             | StreamPurpose::Spend(_)
+            | StreamPurpose::Erasure(_)
             | StreamPurpose::Clock(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Regions => {

@@ -1,6 +1,5 @@
-//! Serves central's queries about the cache, guardrails, the content log, MCP servers, DNS and membership.
+//! Serves central's queries about the cache, guardrails, the content log, MCP servers, DNS, stored objects and membership.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::RegionName;
@@ -9,22 +8,28 @@ use serde_json::to_string;
 use wire::edge_query::{CentralContact, EdgeQuery};
 use wire::exchange;
 
+use super::peers::PeerServer;
+use crate::api::stored::handover::evacuation;
 use crate::pipeline::mcp_servers;
 use crate::pipeline::services::Edge;
 
 /// Serves one query of a central node in the region `reader`.
 pub(super) async fn serve(
-    edge: Arc<Edge>,
+    server: PeerServer,
     reader: RegionName,
     sender: FrameSender,
     receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
-    let handle = |json: String| async move { answer(&edge, &reader, &json).await };
+    let handle = |json: String| async move { answer(&server, &reader, &json).await };
     mesh::serve(&exchange::EDGE_QUERY, sender, receiver, handle).await
 }
 
 /// Without an answer, central lists this edge as unresponsive.
-async fn answer(edge: &Arc<Edge>, reader: &RegionName, json: &str) -> Option<String> {
+async fn answer(
+    PeerServer { edge, objects, .. }: &PeerServer,
+    reader: &RegionName,
+    json: &str,
+) -> Option<String> {
     let reply = match serde_json::from_str(json) {
         Ok(EdgeQuery::Cache) => to_string(&edge.cache.counts()),
         Ok(EdgeQuery::CentralContact) => to_string(&central_contact(edge)),
@@ -33,6 +38,11 @@ async fn answer(edge: &Arc<Edge>, reader: &RegionName, json: &str) -> Option<Str
             edge.retired.notify_one();
             to_string(&())
         }
+        Ok(EdgeQuery::Holdings(place)) => {
+            to_string(&evacuation::holdings(objects, place).await.map_err(|error| error.to_string()))
+        }
+        Ok(EdgeQuery::FileSpace) => to_string(&evacuation::file_space(objects)),
+        Ok(EdgeQuery::MoveObjects(place)) => to_string(&objects.evacuation.order(place)),
         Ok(EdgeQuery::Guardrails) => to_string(&edge.node.metrics.guardrails.counts()),
         Ok(EdgeQuery::ContentLog(query)) => to_string(&edge.guardrails.log.search(&query, reader).await),
         Ok(EdgeQuery::DeleteContentLog(tenant)) => to_string(&edge.guardrails.log.delete(&tenant).await),

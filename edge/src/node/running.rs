@@ -1,6 +1,7 @@
 //! A running edge, and the order in which its components stop.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mesh::MeshEndpoint;
@@ -14,6 +15,10 @@ use crate::budget::StorageError;
 use crate::control::ControlError;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::wait_group::WaitGroup;
+
+/// The longest time for which a region's removal waits for background responses.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_mins(15);
+const BACKGROUND_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A running edge. Its components stop in reverse dependency order.
 #[derive(Debug)]
@@ -41,7 +46,7 @@ impl RunningEdge {
     }
 
     /// Waits until the node is stopped or a component fails.
-    pub(super) async fn wait_for_stop(&mut self, stop: &StopToken) -> Result<(), NodeError> {
+    async fn wait_for_stop(&mut self, stop: &StopToken) -> Result<(), NodeError> {
         tokio::select! {
             biased;
             () = stop.requested() => Ok(()),
@@ -51,9 +56,39 @@ impl RunningEdge {
         }
     }
 
+    /// Waits until the edge must drain. `None` means that only its objects are to move so far.
+    pub(super) async fn wait_for_drain(&mut self, stop: &StopToken) -> Option<Result<(), NodeError>> {
+        let objects = Arc::clone(&self.objects);
+        let edge = Arc::clone(&self.edge);
+        let evacuation = async {
+            objects.evacuation.begun().await;
+            // No edge of the region will be left to resume a background response.
+            edge.node.lame_duck.store(true, Ordering::Relaxed);
+            let deadline = edge.host.now() + BACKGROUND_TIMEOUT;
+            while edge.background.is_running() && edge.host.now() < deadline {
+                edge.host.sleep(BACKGROUND_POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = self.wait_for_stop(stop) => Some(ended),
+            () = evacuation => None,
+        }
+    }
+
+    /// Hands stored objects to other regions until the node is stopped.
+    pub(super) async fn evacuate(&mut self, stop: &StopToken) -> Result<(), NodeError> {
+        let objects = Arc::clone(&self.objects);
+        tokio::select! {
+            biased;
+            ended = self.wait_for_stop(stop) => ended,
+            never = Box::pin(stored::handover::evacuation::run(&objects)) => never,
+        }
+    }
+
     /// Waits until all calls of clients and of other nodes have ended, or until the drain timeout, and hands over the
-    /// stored objects.
-    pub async fn drain(&mut self) {
+    /// stored objects. Returns the number of those that no edge took.
+    pub async fn drain(&mut self) -> usize {
         let handover = stored::handover::Handover::begin(&self.objects);
         let listening = &mut self.listening;
         let calls = &self.calls;
@@ -73,7 +108,7 @@ impl RunningEdge {
         self.edge.idempotency.flush().await;
         self.edge.responses.flush().await;
         self.edge.reporter.failures.flush().await;
-        handover.finish().await;
+        handover.finish().await
     }
 
     /// Closes the mesh endpoint without a drain or a final report.

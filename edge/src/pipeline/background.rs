@@ -96,6 +96,11 @@ impl BackgroundResponses {
         }
     }
 
+    /// Whether a response has not ended yet.
+    pub(crate) fn is_running(&self) -> bool {
+        self.jobs.lock().values().any(|job| !job.log.borrow().has_ended())
+    }
+
     /// Serves a client's request about a response whose locator names `runner`.
     ///
     /// # Errors
@@ -146,7 +151,7 @@ impl BackgroundResponses {
 
     /// Suspends or fails the responses that have outlasted the drain, and waits until they are stored and settled.
     pub(crate) async fn interrupt(&self) {
-        let is_running = self.jobs.lock().values().any(|job| !job.log.borrow().has_ended());
+        let is_running = self.is_running();
         self.interrupted.stop();
         if is_running {
             let host = &self.store.node.host;

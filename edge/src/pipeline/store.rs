@@ -253,8 +253,9 @@ impl ResponseStore {
         for (table, has_prompts) in [(&self.turns, true), (&self.ids, false)] {
             table.lock().sweep(now, |name| {
                 snapshot.catalog().tenants.get(name).is_none_or(|tenant| {
-                    tenant.steering.residency.allows(snapshots.home())
-                        && !(has_prompts && tenant.storage.discards_responses)
+                    (tenant.steering.residency.allows(snapshots.home())
+                        && !(has_prompts && tenant.storage.discards_responses))
+                        || !snapshots.may_erase(&tenant.id())
                 })
             });
         }

@@ -243,15 +243,16 @@ async fn a_line_that_no_budget_holds_lets_the_next_go_first() {
 }
 
 #[tokio::test]
-async fn old_batches_make_room_for_new_ones() {
-    let stage = TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 2 << 20).await;
+async fn a_full_store_refuses_new_objects_and_keeps_its_finished_batches() {
+    let stage = TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 1_100 << 10).await;
     let mut batches = Vec::new();
     for nth in 0..3 {
         batches.push(submit(&stage, "no line").await);
         comes_to(&stage, &batches[nth], "status", json!("failed")).await;
     }
-    for (batch, status) in batches.iter().zip([404, 200, 200]) {
-        assert_eq!(send(&stage, Method::GET, batch, "").await.status, status);
+    assert_eq!([upload(&stage, "fits").await.status, upload(&stage, "does not").await.status], [200, 413]);
+    for batch in &batches {
+        assert_eq!(send(&stage, Method::GET, batch, "").await.status, 200);
     }
 }
 

@@ -75,8 +75,10 @@ pub enum StreamPurpose {
     Sibling(Only<3, ()>),
     /// An edge sends its central node one [`ReceiptBatch`] beside the control stream.
     Receipts(Only<3, ()>),
-    /// A stopping edge gives stored objects to another of its region, with [`crate::stored::HandoverMessage`]s.
+    /// A stopping edge gives stored objects to another, with [`crate::stored::HandoverMessage`]s.
     Handover(Only<3, ()>),
+    /// An edge asks a central node whose content it may erase.
+    Erasure(Only<5, ()>),
 }
 
 /// A provider's request not to use a key for a while.

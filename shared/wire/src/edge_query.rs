@@ -1,10 +1,12 @@
-//! Central's queries about an edge's cache, guardrails, content log and MCP servers. They cross the mesh as JSON, so
-//! fields are only ever added.
+//! Central's queries about an edge's cache, guardrails, content log, MCP servers and stored objects. They cross the mesh
+//! as JSON, so fields are only ever added.
 
 use std::collections::BTreeMap;
 
 use base::{Epoch, Era, ModelName, Name, NanoUsd, RequestId, TenantName, WallMs};
 use serde::{Deserialize, Serialize};
+
+use crate::catalog::Residency;
 
 /// The most entries in a [`ContentReply`].
 pub const MAX_CONTENT_ENTRIES: u32 = 100;
@@ -29,6 +31,40 @@ pub enum EdgeQuery {
     CentralContact,
     /// Makes the edge stop gracefully, because it is being removed. Answered with `null`.
     Retire,
+    /// Answered with a `Result` of the [`Holding`]s in this place and the ones before it.
+    Holdings(ObjectPlace),
+    /// Answered with the bytes of files that the edge can still take.
+    FileSpace,
+    /// Makes the edge drain, and hand over the objects in this place and the ones before it; `None` only asks. Answered
+    /// with an `Option<`[`MoveResult`]`>`.
+    MoveObjects(Option<ObjectPlace>),
+}
+
+/// The places of an edge's stored objects, in the order in which a removal empties them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ObjectPlace {
+    Disk,
+    /// The bucket, which the region's other edges may use too.
+    Bucket,
+}
+
+/// Objects of one tenant that may go to the same regions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holding {
+    pub tenant: TenantName,
+    /// `None` if the configuration lacks the tenant, so that its residency is unknown.
+    pub regions: Option<Residency>,
+    /// The bytes that its files and batches count.
+    pub file_bytes: u64,
+}
+
+/// The end of an edge's efforts to empty a place. After an obstacle, it keeps trying.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveResult {
+    pub place: ObjectPlace,
+    /// Why objects are left, for people.
+    pub obstacle: Option<String>,
 }
 
 /// An edge's last knowledge of central.

@@ -6,7 +6,7 @@
 
 use std::marker::PhantomData;
 
-use base::{BudgetId, Epoch, Feature, Only, RequestId};
+use base::{BudgetId, Epoch, Era, Feature, Only, RequestId, TenantId};
 
 use crate::call::CallFailure;
 use crate::control::StreamPurpose;
@@ -76,6 +76,11 @@ pub const SPEND: Exchange<Vec<BudgetId>, SpendReply> =
 /// Delivers receipts, which the control session acknowledges.
 pub const RECEIPTS: Exchange<ReceiptBatch, NoReply> =
     Exchange::new(StreamPurpose::Receipts(Only(())), Feature::ReceiptStreams);
+
+/// Asks about tenants that a configuration lacks, or whose settings exclude content that the edge has. The reply lists
+/// those for which that content may be erased, and is `None` unless the configuration is known to be current.
+pub const ERASURE: Exchange<(Era, Epoch, Vec<TenantId>), Option<Vec<TenantId>>> =
+    Exchange::new(StreamPurpose::Erasure(Only(())), Feature::ObjectRetention);
 
 // From a central node to an edge.
 
@@ -168,6 +173,7 @@ mod tests {
         check(&SIBLING_SESSION, 29, 3);
         check(&SIBLING_CHUNKS, 29, 3);
         check(&RECEIPTS, 30, 3);
+        check(&ERASURE, 32, 5);
     }
 
     #[track_caller]

@@ -59,13 +59,12 @@ impl ReplicatedState {
         crate::keys::stamp_new_secrets(&mut next, &self.catalog, &position, self.level());
         crate::keys::personal::shorten_lifetimes(&mut next, &self.catalog, now.at);
         next.keep_placed(&self.catalog);
-        self.used_names.assign(&mut next, &self.catalog);
-        self.deleted_apps.assign(&mut next, &self.catalog);
+        let budget_ids = self.assign_generations(&mut next, now.at);
         crate::cache_purge::carry_over(&mut next, &self.catalog);
         crate::tool_approvals::carry_over(&mut next, &self.catalog);
         rollouts::catalog::carry_over(&mut next, &self.catalog, |_all| true);
         let broken = rollouts::catalog::problems(&self.catalog, &next);
-        let next = self.candidate(next);
+        let next = self.candidate_with(budget_ids, next);
         let mut faults = self.validate(&next.catalog, &change.credentials);
         faults.extend(broken.iter().map(ToString::to_string));
         if !faults.is_empty() {

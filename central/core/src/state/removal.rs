@@ -74,6 +74,12 @@ impl ReplicatedState {
         let done = match command {
             RemovalCommand::Begin(target, removal) => self.begin_removal(target, removal),
             RemovalCommand::Finish(target) => self.finish_removal(now, target, effects),
+            RemovalCommand::SetMove(Only((target, objects))) => {
+                if let Some(removal) = self.registry.removals.get_mut(target) {
+                    *removal.objects = removal.objects.and(*objects);
+                }
+                Ok(())
+            }
             RemovalCommand::Recover(survivors) => {
                 self.continue_with(now, survivors, effects);
                 Ok(())

@@ -8,15 +8,53 @@ use wire::catalog::{Catalog, CatalogObject, Change};
 use wire::ledger::Receipt;
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
+use crate::CommandReply;
 use crate::access::{AdminTokenCommand, TokenIdentity, tenant_of_budget, tenant_of_scope};
 use crate::collect::CollectOrdered as _;
 use crate::tenants::UsedNames;
+use crate::tenants::retention::{Erasure, Retention};
 
 impl ReplicatedState {
     /// The names of which a tenant has been deleted.
     #[must_use]
     pub const fn used_names(&self) -> &UsedNames {
         &self.used_names.0
+    }
+
+    /// The grace periods of tenants' content.
+    #[must_use]
+    pub const fn retention(&self) -> &Retention {
+        &self.retention.0
+    }
+
+    /// Whether edges may erase all content of a tenant that has left, or what the settings of a present one exclude.
+    #[must_use]
+    pub fn may_erase(&self, id: &TenantId, now: WallMs) -> bool {
+        let is_known = self.catalog.has_tenant(id) || self.used_names.has_ended(id);
+        (is_known || base::mutant!(LostTenantErased))
+            && !self.retention.protects(id, &self.catalog, now)
+            && !base::mutant!(DeletedTenantKept)
+    }
+
+    pub(super) fn erase(&mut self, erasure: &Erasure) -> CommandReply {
+        self.retention.erase(erasure);
+        CommandReply::Done
+    }
+
+    /// Gives the tenants and apps of `next` their generations. Returns the budget IDs with which the tenants that return
+    /// have their spending again.
+    pub(super) fn assign_generations(&self, next: &mut Catalog, now: WallMs) -> BudgetIds {
+        self.used_names.assign(next, &self.catalog);
+        self.deleted_apps.assign(next, &self.catalog);
+        let mut ids = self.budgets.clone();
+        for budget in self.retention.bring_back(next, &self.catalog, now) {
+            // Another tenant may have the names of the budget and of its key now.
+            let identity = BudgetIds::identity(&budget);
+            if self.catalog.budgets.get(&budget.name).is_none_or(|now| BudgetIds::identity(now) != identity) {
+                ids.given.insert(identity, budget.id);
+            }
+        }
+        ids
     }
 
     /// The valid admin tokens that had roles only in tenants that `catalog` lacks.
@@ -43,7 +81,11 @@ impl ReplicatedState {
         if !self.supports(Feature::TenantGenerations) {
             return;
         }
-        self.deleted_apps.record(old, &self.catalog, now.at);
+        let can_return = self.supports(Feature::ObjectRetention);
+        if can_return {
+            self.retention.follow(old, &self.catalog, now.at);
+        }
+        self.deleted_apps.record(old, &self.catalog, now.at, can_return);
         let created = self.catalog.tenants_missing_in(old);
         if !created.is_empty() {
             // A token's creation may have been committed just after its tenant's deletion.

@@ -18,10 +18,10 @@ impl DeletedApps {
         }
     }
 
-    /// Notes the apps that `new` lacks. Those of a deleted tenant need no record, since the tenant's id changes.
-    pub(crate) fn record(&mut self, old: &Catalog, new: &Catalog, at: WallMs) {
+    /// Notes the apps that `new` lacks. Those of a deleted tenant need a record only if tenants `can_return` without them.
+    pub(crate) fn record(&mut self, old: &Catalog, new: &Catalog, at: WallMs, can_return: bool) {
         for app in old.apps.diff(&new.apps) {
-            if app.new.is_none() && new.tenants.contains_key(&app.key.0) {
+            if app.new.is_none() && (can_return || new.tenants.contains_key(&app.key.0)) {
                 let last = self.0.get(app.key).copied().unwrap_or(0);
                 self.0.insert(app.key.clone(), at.as_millis().max(last.saturating_add(1)));
             }
@@ -38,7 +38,7 @@ pub(super) fn carry_over(next: &mut Catalog, current: &Catalog) {
     }
 }
 
-fn set_generation(catalog: &mut Catalog, id: &(TenantName, Name), generation: u64) {
+pub(super) fn set_generation(catalog: &mut Catalog, id: &(TenantName, Name), generation: u64) {
     if let Some(app) = catalog.apps.get_mut(id) {
         app.generation.0 = generation;
     }

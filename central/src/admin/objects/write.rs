@@ -237,6 +237,9 @@ impl AdminState {
         let refusal = outcome.lock().refusal.take();
         match refusal {
             Some(refusal) if !done.changed => Err(refusal),
+            _none if write.verb == Verb::Delete => {
+                self.finish_deletion(std::slice::from_ref(&write.id), done).await
+            }
             _none => Ok(done),
         }
     }

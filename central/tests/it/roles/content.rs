@@ -57,7 +57,11 @@ fn reply(edge: u8, query: EdgeQuery) -> Value {
         EdgeQuery::Guardrails => json!([{"guardrail": "pii", "stage": "request", "passed": 1, "observed": 0,
             "masked": 2, "blocked": 0, "errors": 0, "rules": {"mail": 4}}]),
         EdgeQuery::Dns => json!(wire::dns::DnsReport::default()),
-        EdgeQuery::CentralContact | EdgeQuery::Retire => Value::Null,
+        EdgeQuery::CentralContact
+        | EdgeQuery::Retire
+        | EdgeQuery::Holdings(_)
+        | EdgeQuery::FileSpace
+        | EdgeQuery::MoveObjects(_) => Value::Null,
         EdgeQuery::Mcp(_) => json!({"servers": [{"name": "tools", "protocol": "2026-07-28",
             "tools": [tool("a", edge), tool("b", 7)], "prompts": 0, "resources": 0, "skipped": 0}]}),
         EdgeQuery::ContentLog(query) => {

@@ -289,7 +289,9 @@ fn plan_warns_of_what_a_reload_removes() {
     let listed: Vec<_> = said.lines().filter(|line| line.starts_with("- ")).collect();
     assert_eq!(
         listed,
-        ["- tenant old: its files, batches, stored responses and logs are erased permanently"]
+        [
+            "- tenant old: its files, batches, stored responses and logs are erased unless it returns within 7 days"
+        ]
     );
     assert!(!site.json("plan -f config.yaml --json --mesh data").to_string().contains("tenant old"));
     let admin = site.info()["admin"][0].as_str().unwrap().to_owned();

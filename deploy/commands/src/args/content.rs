@@ -1,4 +1,4 @@
-//! Options of `portolan requests content`.
+//! Options of `portolan requests content` and `portolan tenants erase`.
 
 use base::{Name, RequestId, TenantName};
 use clap::{Args, Subcommand};
@@ -44,6 +44,17 @@ pub(crate) struct ShowContentArgs {
     /// Maximum number of entries
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_CONTENT_ENTRIES)))]
     pub(crate) limit: u32,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  portolan tenants erase acme")]
+pub(crate) struct EraseArgs {
+    /// Name of a tenant that has left the configuration, or whose settings now exclude content
+    pub(crate) tenant: TenantName,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
     #[command(flatten)]
     pub(crate) report: ReportArgs,
 }

@@ -41,7 +41,7 @@ pub(crate) struct ReplaceArgs {
 pub(crate) struct RemoveRegionArgs {
     /// Region name
     pub(crate) region: RegionName,
-    /// Proceed even if some requests are left with no available target
+    /// Proceed even if some requests are left with no available target, and give up the stored objects that cannot move
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

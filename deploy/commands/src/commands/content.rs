@@ -1,13 +1,13 @@
-//! `portolan requests content`: reads and deletes a tenant's content log.
+//! `portolan requests content`: reads and deletes a tenant's content log. `portolan tenants erase`.
 
-use central::api::{ContentLogResponse, DeletedContentLog};
+use central::api::{ChangeResponse, ContentLogResponse, DeletedContentLog};
 use settings::escape_controls;
 use wire::edge_query::ContentEntry;
 
 use super::requests::warn_of_gaps;
 use super::usage::QueryString;
 use super::{print_json, with_admin};
-use crate::args::content::{ContentCommand, ShowContentArgs};
+use crate::args::content::{ContentCommand, EraseArgs, ShowContentArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::failure::CliResult;
@@ -33,6 +33,18 @@ pub(crate) fn run(command: &ContentCommand) -> CliResult {
             })
         }
     }
+}
+
+pub(crate) fn erase(EraseArgs { tenant, confirm: ask, report }: &EraseArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        confirm(&format!("Permanently erase what edges keep of {tenant} at {}?", admin.address()), ask.yes)?;
+        let done: ChangeResponse = admin.delete(&format!("/v1/retained/{tenant}")).await?;
+        if report.json {
+            return print_json(&done);
+        }
+        out::line(&done.text);
+        Ok(())
+    })
 }
 
 async fn show(admin: &AdminClient, options: &ShowContentArgs) -> CliResult {

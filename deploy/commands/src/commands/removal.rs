@@ -108,6 +108,10 @@ async fn wait_for_removal(admin: &AdminClient, target: &str) -> CliResult {
     while host.now() < deadline {
         let pending: Vec<PendingRemoval> = admin.get(REMOVALS).await.map_err(if_unreachable(hint))?;
         let Some(row) = pending.into_iter().find(|row| row.target == target) else { return Ok(()) };
+        if let Some(obstacle) = row.obstacle {
+            return Err(CliError::new(ExitReason::Refused, format!("{target} is drained, but not removed: {obstacle}"))
+                .hint("central continues once the objects can move; to give them up, repeat the command with --force"));
+        }
         if row.step != shown {
             out::stderr_line(format_args!("{target}: {}", row.step));
             shown = row.step;

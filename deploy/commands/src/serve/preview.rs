@@ -1,6 +1,7 @@
 //! The warning of `portolan config plan` about the objects that a reload of `portolan serve` would remove.
 
 use central::api::{ApplyRequest, EpochRow};
+use central_core::tenants::retention::GRACE_PERIOD;
 
 use super::directory::ServeDirectory;
 use super::reconcile::{EPOCH_NOTE, ObjectNames, removals};
@@ -18,8 +19,7 @@ pub(crate) async fn warn_of_removals(admin: &AdminClient, reach: &AdminArgs, fil
     match find_removals(admin, reach, files).await {
         Ok(removed) => print_removals(&removed),
         Err(failure) => out::stderr_line(format_args!(
-            "warning: a reload of `portolan serve` removes what its files no longer define, and erases a removed \
-             tenant's content. Cannot list those objects: {}",
+            "warning: a reload of `portolan serve` removes what its files no longer define. Cannot list those objects: {}",
             failure.message()
         )),
     }
@@ -59,7 +59,8 @@ fn print_removals(removed: &ObjectNames) {
         removed.iter().partition(|name| name.starts_with("tenant "));
     for name in tenants {
         out::stderr_line(format_args!(
-            "- {name}: its files, batches, stored responses and logs are erased permanently"
+            "- {name}: its files, batches, stored responses and logs are erased unless it returns within {} days",
+            GRACE_PERIOD.as_secs() / 86_400
         ));
     }
     for name in others.iter().take(MAX_LISTED) {

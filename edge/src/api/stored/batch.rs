@@ -14,7 +14,7 @@ use wire::stored::ObjectOwner;
 
 use super::content::Checksums;
 use super::locate::new_id;
-use super::store::{MIN_ACCOUNTED_BYTES, RETENTION_S, StoredEntry, StoredObject};
+use super::store::{RETENTION_S, StoredEntry, StoredObject};
 use super::{StoredObjects, files, leases, runner};
 use crate::ingress::{CallKind, CallTarget};
 use crate::rejection::Rejection;
@@ -230,8 +230,6 @@ pub(super) async fn submit(
             "Too many batches are in progress. Wait for one to finish, or cancel one.",
         ));
     }
-    let within_an_eighth = objects.config.tenant_bytes as u64 / 8 / MIN_ACCOUNTED_BYTES;
-    store.prune_batches(&owner.tenant, within_an_eighth.try_into().unwrap_or(usize::MAX)).await?;
     let results =
         [(); 2].map(|()| ResultFile { id: new_id(&objects.edge, files::PREFIX), ..ResultFile::default() });
     let batch = BatchJob {

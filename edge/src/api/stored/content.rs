@@ -86,6 +86,16 @@ impl Content {
         results.map(|file| Self::of_results(&entry.owner.tenant, file)).chain(Self::of_file(entry)).collect()
     }
 
+    /// As [`Self::all_of`], but [unchecked](Self::unchecked), and with the last bytes apart if they are in no part yet.
+    pub(super) fn with_tails(entry: &StoredEntry) -> Vec<(Self, Bytes)> {
+        let results = entry.running().into_iter().flat_map(|batch| &batch.progress.results);
+        let tails = results.map(|file| file.tail.clone()).chain([Bytes::new()]);
+        let split = |(whole, tail): (Self, Bytes)| {
+            (Self { bytes: whole.bytes.saturating_sub(tail.len() as u64), ..whole.unchecked() }, tail)
+        };
+        Self::all_of(entry).into_iter().zip(tails).map(split).collect()
+    }
+
     pub(super) fn of_file(entry: &StoredEntry) -> Option<Self> {
         let StoredObject::File(file) = &entry.object else { return None };
         let part_bytes = if file.purpose == RESULT_PURPOSE { RESULT_PART_BYTES } else { UPLOAD_PART_BYTES };

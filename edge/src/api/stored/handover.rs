@@ -1,22 +1,28 @@
 //! A stopping edge gives the files, batches and responses that only it has to the bucket, or else to other edges of its
-//! region. An edge that is stopping too refuses them. What no edge takes stays on the disk.
+//! region. If it will not return, the rest goes to other regions within each tenant's residency. An edge that is stopping
+//! too refuses them. What no edge takes stays on the disk.
 //!
 //! A batch must never run at two edges. Once the receiver has all bytes, the sender durably marks its own copy as
 //! failed, and only then lets the receiver commit. Without a confirmation, that copy keeps the results so far.
 
 mod channel;
+pub(crate) mod evacuation;
 mod receive;
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use base::Feature;
+use base::{Feature, RegionName, TenantId};
 use futures_util::TryStreamExt as _;
 use futures_util::future::{join, join_all};
 use runtime::AbortOnDrop;
+use wire::catalog::Residency;
 use wire::codec;
 use wire::control::NodeAddr;
+use wire::responses::StoreRecord;
 use wire::stored::HandoverMessage;
 
 use super::StoredObjects;
@@ -24,6 +30,7 @@ use super::batch::BatchStatus;
 use super::content::Content;
 use super::store::{ObjectStore, StoredObject};
 use super::transfer::Transfer;
+use crate::pipeline::services::Edge;
 use crate::pipeline::store::durability::UsedRecord;
 use channel::Channel;
 pub(crate) use receive::accept;
@@ -53,23 +60,21 @@ impl Handover {
         Self { objects: Arc::clone(objects), task }
     }
 
-    /// Hands over what the drain has left.
-    pub(crate) async fn finish(self) {
+    /// Hands over what the drain has left. Returns the number of objects that no edge took.
+    pub(crate) async fn finish(self) -> usize {
         let Self { objects, task } = self;
-        let responses = &objects.edge.responses;
         objects.drained.stop();
         let timed_out = objects.edge.host.timeout(objects.config.handover_timeout, task).await.is_err();
-        responses.flush().await;
-        let records = responses.local_records(usize::MAX).await.len();
-        let files_and_batches = objects.local.filter(|_entry| true).len();
-        if records + files_and_batches > 0 {
+        objects.edge.responses.flush().await;
+        let left = count_local(&objects).await;
+        if left > 0 && !objects.evacuation.has_begun() {
             tracing::warn!(
-                files_and_batches,
-                records,
+                objects = left,
                 timed_out,
                 "no other edge took these stored objects; they return only with this data directory"
             );
         }
+        left
     }
 }
 
@@ -77,14 +82,14 @@ async fn run(objects: Arc<StoredObjects>) {
     let host = &objects.edge.host;
     let drained = objects.drained.subscribe();
     while host.timeout(PASS_INTERVAL, drained.requested()).await.is_err() {
-        join(Box::pin(give_objects(&objects)), Box::pin(give_records(&objects))).await;
+        give_local(&objects).await;
     }
     objects.transfers.wait().await;
     while !objects.running.lock().is_empty() {
         host.sleep(POLL_INTERVAL).await;
     }
     for passes_left in (0..FINAL_PASSES).rev() {
-        join(Box::pin(give_objects(&objects)), Box::pin(give_records(&objects))).await;
+        give_local(&objects).await;
         if passes_left == 0 || !is_worth_repeating(&objects).await {
             break;
         }
@@ -93,50 +98,113 @@ async fn run(objects: Arc<StoredObjects>) {
     objects.edge.responses.flush_uses().await;
 }
 
-/// An edge that has just started may lack a link or a tenant for a moment.
+async fn give_local(objects: &Arc<StoredObjects>) {
+    let files = async {
+        if let Ok(local) = ObjectStore::open(objects).await {
+            give_objects(objects, local).await;
+        }
+    };
+    join(Box::pin(files), Box::pin(give_records(objects))).await;
+}
+
+/// The files, batches and records that only this edge has.
+async fn count_local(objects: &StoredObjects) -> usize {
+    let count = AtomicUsize::new(objects.local.filter(|_entry| true).len());
+    visit_records(&objects.edge, &|_record| {
+        count.fetch_add(1, Ordering::Relaxed);
+    })
+    .await;
+    count.into_inner()
+}
+
+/// Shows each local record to `visit`, and copies none.
+async fn visit_records(edge: &Edge, visit: &(dyn Fn(&StoreRecord) + Sync)) {
+    let decline = |record: &StoreRecord| {
+        visit(record);
+        false
+    };
+    edge.responses.local_records(usize::MAX, &decline).await;
+}
+
+/// An edge that has just started may lack a link or a key for a moment.
 async fn is_worth_repeating(objects: &StoredObjects) -> bool {
-    let store = &objects.edge.responses;
-    let is_done = Transfer::candidates(objects).is_empty() && store.local_records(1).await.is_empty();
-    !is_done
-        && objects.edge.host.formats().supports(Feature::Handover)
-        && !store.peers.siblings("").is_empty()
+    !candidates(objects, "").is_empty() && count_local(objects).await > 0
+}
+
+/// The regions to which a tenant's files in `home` may go; `None` if the configuration lacks the tenant.
+fn residency_of_files(edge: &Edge, tenant: &TenantId, home: &RegionName) -> Option<Residency> {
+    Some(edge.snapshots.load().catalog().tenant(tenant)?.steering.of_work_in(home))
+}
+
+/// As [`residency_of_files`]. A record knows the residency of the call that made it.
+fn residency_of_record(edge: &Edge, record: &StoreRecord) -> Option<Residency> {
+    Some(
+        edge.snapshots
+            .load()
+            .catalog()
+            .tenant(&record.tenant_id())?
+            .steering
+            .residency
+            .intersect(&record.residency),
+    )
+}
+
+fn may_move(residency: Option<Residency>, from: &RegionName, to: &RegionName) -> bool {
+    from == to || residency.is_some_and(|residency| residency.allows(to))
+}
+
+/// The edges to offer an object to, in an order that depends on `key`. Those of this region come first, and have the
+/// time of the drain to themselves.
+fn candidates(objects: &StoredObjects, key: &str) -> Vec<NodeAddr> {
+    let edge = &objects.edge;
+    let formats = edge.host.formats();
+    if !formats.supports(Feature::Handover) || base::mutant!(HandoverSkipped) {
+        return Vec::new();
+    }
+    let mut all = edge.responses.peers.siblings(key);
+    let is_due = all.is_empty() || objects.drained.subscribe().is_requested();
+    if is_due && objects.is_stop_final() && formats.supports(Feature::ObjectRetention) {
+        all.extend(edge.responses.peers.listed().into_iter().filter(|one| one.region != edge.node.region));
+    }
+    all
 }
 
 /// The edges that accept a handover now.
 async fn receivers(objects: &StoredObjects) -> Vec<NodeAddr> {
     let edge = &objects.edge;
-    if !edge.host.formats().supports(Feature::Handover) || base::mutant!(HandoverSkipped) {
-        return Vec::new();
-    }
-    let siblings = edge.responses.peers.siblings(edge.node.name.as_str());
-    let opening: Vec<_> = siblings.iter().map(|one| Channel::open(edge, one)).collect();
+    let all = candidates(objects, edge.node.name.as_str());
+    let opening: Vec<_> = all.iter().map(|one| Channel::open(edge, one)).collect();
     let opened = join_all(opening).await;
-    siblings.into_iter().zip(opened).filter_map(|(one, opened)| opened.is_ok().then_some(one)).collect()
+    all.into_iter().zip(opened).filter_map(|(one, opened)| opened.is_ok().then_some(one)).collect()
 }
 
-async fn give_objects(objects: &Arc<StoredObjects>) {
-    let Ok(_loaded) = ObjectStore::open(objects).await else { return };
-    let ids = Transfer::candidates(objects);
+async fn give_objects(objects: &StoredObjects, store: &ObjectStore) {
+    let ids = Transfer::candidates(store, |_tenant| true);
     let receivers = if ids.is_empty() { Vec::new() } else { receivers(objects).await };
     if receivers.is_empty() && objects.shared.is_none() {
         return;
     }
     for window in ids.chunks(CONCURRENT_TRANSFERS) {
-        let transfers: Vec<_> = window.iter().map(|id| give_object(objects, id, &receivers)).collect();
+        let transfers: Vec<_> = window.iter().map(|id| give_object(objects, store, id, &receivers)).collect();
         join_all(transfers).await;
     }
 }
 
-async fn give_object(objects: &StoredObjects, id: &str, receivers: &[NodeAddr]) {
-    let Some(mut transfer) = Transfer::begin(objects, id).await else { return };
+async fn give_object(objects: &StoredObjects, store: &ObjectStore, id: &str, receivers: &[NodeAddr]) {
+    let Some(mut transfer) = Transfer::begin(objects, store, id).await else { return };
+    let Some(tenant) = transfer.entries.first().map(|entry| entry.owner.tenant.clone()) else { return };
     // Despite an error, the bucket may have an unfinished batch, which an edge without the bucket would run again.
-    if let Some(shared) = &objects.shared
+    if let Some(shared) = objects.shared.as_ref().filter(|_shared| store.storage.bucket().is_none())
         && (Box::pin(transfer.move_to_bucket(shared)).await.is_ok() || transfer.entries.len() > 1)
     {
         return;
     }
-    let mut order = objects.edge.responses.peers.siblings(id);
-    order.retain(|one| receivers.contains(one));
+    let home = &objects.edge.node.region;
+    let mut order = candidates(objects, id);
+    order.retain(|one| {
+        receivers.contains(one)
+            && may_move(residency_of_files(&objects.edge, &tenant, home), home, &one.region)
+    });
     for receiver in order {
         match Box::pin(send_objects(objects, &mut transfer, &receiver)).await {
             Ok(()) => return remove_given(objects, &transfer).await,
@@ -157,11 +225,14 @@ async fn remove_given(objects: &StoredObjects, transfer: &Transfer<'_>) {
 async fn send_objects(objects: &StoredObjects, transfer: &mut Transfer<'_>, to: &NodeAddr) -> io::Result<()> {
     let mut channel = Channel::open(&objects.edge, to).await?;
     channel.send_bytes(HandoverMessage::Objects, serde_json::to_vec(&transfer.entries)?.into()).await?;
-    let contents: Vec<_> = transfer.entries.iter().flat_map(Content::all_of).collect();
-    for content in contents {
+    let contents: Vec<_> = transfer.entries.iter().flat_map(Content::with_tails).collect();
+    for (content, tail) in contents {
         let mut chunks = transfer.store.read(content).await?;
         while let Some(chunk) = chunks.try_next().await? {
             channel.send_bytes(HandoverMessage::Content, chunk).await?;
+        }
+        if !tail.is_empty() {
+            channel.send_bytes(HandoverMessage::Content, tail).await?;
         }
     }
     channel.wait_for(HandoverMessage::Accepted).await?;
@@ -170,9 +241,14 @@ async fn send_objects(objects: &StoredObjects, transfer: &mut Transfer<'_>, to: 
             && !batch.is_finished()
         {
             batch.progress.ending.get_or_insert(BatchStatus::Failed);
-            // A full disk cannot write the mark, but can remove the batch.
-            if transfer.store.put(entry.clone()).await.is_err() {
-                transfer.store.remove(&entry.owner.tenant, &entry.id).await?;
+            match transfer.store.put(entry.clone()).await {
+                Ok(true) => {}
+                Ok(false) => return Err(io::Error::other("another edge has changed the batch")),
+                // A full disk cannot write the mark, but can remove the batch.
+                Err(_full) if transfer.store.storage.bucket().is_none() => {
+                    transfer.store.remove(&entry.owner.tenant, &entry.id).await?;
+                }
+                Err(error) => return Err(error),
             }
         }
     }
@@ -181,20 +257,28 @@ async fn send_objects(objects: &StoredObjects, transfer: &mut Transfer<'_>, to: 
 }
 
 async fn give_records(objects: &StoredObjects) {
-    let store = &objects.edge.responses;
+    let edge = &*objects.edge;
+    let store = &edge.responses;
+    let home = &edge.node.region;
     drop(store.upload_local(Duration::ZERO).await);
-    let mut records = store.local_records(RECORD_BYTES).await;
-    let mut receivers = if records.is_empty() { Vec::new() } else { receivers(objects).await };
-    while !records.is_empty()
-        && let Some(receiver) = receivers.pop()
+    if store.local_records(1, &|_record| true).await.is_empty() {
+        return;
+    }
+    // The edges of this region take turns, and other regions get what is left.
+    for group in
+        receivers(objects).await.chunk_by(|one, next| (one.region == *home) == (next.region == *home))
     {
-        if send_records(objects, &records, &receiver).await.is_ok() {
-            for (record, _used) in &records {
-                store.release(record);
-                store.metrics.count_transfer("handed_over");
+        let mut turns: VecDeque<_> = group.iter().collect();
+        while let Some(receiver) = turns.pop_front() {
+            let is_allowed =
+                |record: &StoreRecord| may_move(residency_of_record(edge, record), home, &receiver.region);
+            let records = store.local_records(RECORD_BYTES, &is_allowed).await;
+            if !records.is_empty() && send_records(objects, &records, receiver).await.is_ok() {
+                for (record, _used) in &records {
+                    store.release(record);
+                }
+                turns.push_back(receiver);
             }
-            records = store.local_records(RECORD_BYTES).await;
-            receivers.insert(0, receiver);
         }
     }
 }
@@ -203,5 +287,9 @@ async fn send_records(objects: &StoredObjects, records: &[UsedRecord], to: &Node
     let mut channel = Channel::open(&objects.edge, to).await?;
     let encoded = codec::encode_state(records).map_err(io::Error::other)?;
     channel.send_bytes(HandoverMessage::Records, encoded.into()).await?;
-    channel.wait_for(HandoverMessage::Accepted).await
+    channel.wait_for(HandoverMessage::Accepted).await?;
+    for _record in records {
+        objects.edge.responses.metrics.count_transfer("handed_over");
+    }
+    Ok(())
 }

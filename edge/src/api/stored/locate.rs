@@ -1,13 +1,13 @@
 //! Ids of files and batches, and the way from an id to an edge that can serve it.
 //!
 //! An id is a prefix, 32 hexadecimal digits, `-` and the name of the edge that made it. The last digits are a hash of
-//! the region, which an object never leaves. That edge is asked first, and then the others of the region. Ids of
-//! earlier releases name no region.
+//! its region. That edge is asked first, or else one of that region, and then all others, because a handover may have
+//! taken the object anywhere. Ids of earlier releases name no region.
 
 use std::time::Duration;
 
 use base::{Code, RegionName, RequestId};
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use mesh::GONE_AFTER;
 use serde_json::Value;
 use wire::control::NodeAddr;
@@ -73,12 +73,23 @@ pub(crate) async fn query(
             }
             Err(error) => Err(error),
         };
+        if result.is_ok() && matches!(request.operation, StoredOperation::Delete(_)) {
+            delete_copies(endpoint, &request).await;
+        }
         if !result.as_ref().is_err_and(|error| error.code() == Code::Draining) || edge.host.now() >= deadline
         {
             return result;
         }
         edge.host.sleep(RETRY_DELAY).await;
     }
+}
+
+/// A handover whose confirmation was lost has left a file at both edges.
+async fn delete_copies(endpoint: &EndpointRequest, request: &StoredRequest) {
+    let edges = allowed_edges(endpoint).unwrap_or_default();
+    let deletions: Vec<_> =
+        edges.iter().map(|other| ask(&endpoint.edge, other, request, Duration::ZERO)).collect();
+    join_all(deletions).await;
 }
 
 /// Runs a client's operation at the edge `name`, or here if that is no other edge.
@@ -137,21 +148,21 @@ async fn find(
     let edge = &*endpoint.edge;
     let peers = &endpoint.edge.responses.peers;
     let is_batch = matches!(read.operation, StoredOperation::Batch(_));
-    let mut failure = store::not_found(if is_batch { batch::PREFIX } else { files::PREFIX });
-    let Some((number, creator)) = parse_id(id) else { return Err(failure) };
-    let home = region_of(edge, number);
-    if home.as_ref().is_none_or(|home| *home == edge.node.region) {
-        match Box::pin(execute(&endpoint.objects, read.clone())).await {
-            Ok(body) => return Ok((None, body)),
-            Err(error) => failure = error,
-        }
-    }
+    let prefix = if is_batch { batch::PREFIX } else { files::PREFIX };
+    let (number, creator) = parse_id(id).ok_or_else(|| store::not_found(prefix))?;
+    let is_home = |region: &RegionName| region_hash(region) == (number & REGION_MASK);
     let mut edges = allowed_edges(endpoint)?;
-    edges.retain(|one| home.as_ref().is_none_or(|home| *home == one.region));
-    edges.sort_by_cached_key(|one| (peers.is_silent(&one.name, Duration::ZERO), one.name != creator));
+    edges.sort_by_cached_key(|one| {
+        (!is_home(&one.region), peers.is_silent(&one.name, Duration::ZERO), one.name != creator)
+    });
+    let failure = match Box::pin(execute(&endpoint.objects, read.clone())).await {
+        Ok(body) => return Ok((None, body)),
+        Err(error) => error,
+    };
     let mut search = EdgeSearch::new(&edge.node, edge.responses.bucket.is_some(), TIMEOUT);
     for (rank, other) in edges.iter().enumerate() {
-        search.add(other.clone(), rank == 0, ask(edge, other, read, patience));
+        let is_likely = rank == 0 && is_home(&other.region) && !peers.is_silent(&other.name, Duration::ZERO);
+        search.add(other.clone(), is_likely, ask(edge, other, read, patience));
     }
     if let Some((holder, body)) = search.next().await {
         return Ok((Some(holder), body));
@@ -159,12 +170,6 @@ async fn find(
     let moving = search.failed.iter().map(|(_, error)| error).find(|error| error.code() == Code::Draining);
     let mut errors = moving.into_iter().chain([&failure]).chain(search.failures());
     Err(errors.find(|error| error.code() != Code::NotFound).unwrap_or(&failure).clone())
-}
-
-fn region_of(edge: &Edge, number: u128) -> Option<RegionName> {
-    let nodes = edge.snapshots.nodes();
-    let mut regions = [&edge.node.region].into_iter().chain(nodes.iter().map(|node| &node.region));
-    regions.find(|region| region_hash(region) == (number & REGION_MASK)).cloned()
 }
 
 /// The other edges from which residency allows a client to fetch objects.

@@ -31,7 +31,10 @@ use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
 pub(super) const RETENTION_S: u64 = 30 * 86_400;
 
 /// Minimum size counted per object, so that byte quotas also bound the number of objects.
-pub(super) const MIN_ACCOUNTED_BYTES: u64 = 256 * 1024;
+const MIN_ACCOUNTED_BYTES: u64 = 256 * 1024;
+
+/// A finished batch counts less, because clients cannot delete it.
+const FINISHED_BATCH_BYTES: u64 = 16 * 1024;
 
 /// Tries of a change that other edges' changes overtake, and the pause between them.
 const CONFLICT_RETRIES: (usize, Duration) = (200, Duration::from_millis(25));
@@ -103,9 +106,8 @@ impl StoredEntry {
     pub(super) fn bytes(&self) -> u64 {
         MIN_ACCOUNTED_BYTES.max(match &self.object {
             StoredObject::File(file) => file.bytes,
-            StoredObject::Batch(_) => {
-                self.running().map_or(0, |batch| batch.progress.results.iter().map(|file| file.bytes).sum())
-            }
+            StoredObject::Batch(batch) if batch.is_finished() => return FINISHED_BATCH_BYTES,
+            StoredObject::Batch(batch) => batch.progress.results.iter().map(|file| file.bytes).sum(),
         })
     }
 }
@@ -360,19 +362,6 @@ impl ObjectStore {
         let keys: Vec<_> =
             self.erasing.lock().iter().flat_map(|id| [format!("{id}.json"), format!("{id}.data")]).collect();
         self.storage.delete(&keys).await.map(|()| self.erasing.lock().clear())
-    }
-
-    /// Removes a tenant's oldest finished batches beyond `retain`, since clients cannot delete batches. Their files
-    /// stay.
-    pub(super) async fn prune_batches(&self, tenant: &TenantId, retain: usize) -> io::Result<()> {
-        let over = self.filter(|entry| {
-            entry.owner.tenant == *tenant
-                && matches!(&entry.object, StoredObject::Batch(batch) if batch.is_finished())
-        });
-        for entry in over.iter().rev().skip(retain) {
-            self.remove(tenant, &entry.id).await?;
-        }
-        Ok(())
     }
 
     pub(super) async fn sweep(&self) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Takes files and batches off this edge's disk, and moves them into the bucket.
+//! Takes files and batches out of a store, and moves those on this edge's disk into the bucket.
 //!
 //! An unfinished batch moves together with its input. While they move they can be read, but not changed.
 
@@ -6,14 +6,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Mono;
+use base::{Mono, TenantId};
 
 use super::content::{Content, RESULT_PART_BYTES};
 use super::store::{ObjectStore, StoredEntry, StoredObject};
 use super::{StoredObjects, leases};
 
 /// For this long after a move, a search that began before it is told to start again.
-const SEARCH_TIME: Duration = Duration::from_secs(1);
+pub(super) const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 const MIGRATION_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,12 +26,12 @@ pub(super) struct Transfer<'a> {
 
 impl<'a> Transfer<'a> {
     /// The ids with which transfers begin: first the inputs of unfinished batches, then the newest objects.
-    pub(super) fn candidates(objects: &StoredObjects) -> Vec<String> {
-        let running = objects.local.running();
+    pub(super) fn candidates(store: &ObjectStore, is_wanted: impl Fn(&TenantId) -> bool) -> Vec<String> {
+        let running = store.running();
         let batches = || running.iter().filter_map(StoredEntry::running);
-        let mut all = objects.local.filter(|entry| {
+        let mut all = store.filter(|entry| {
             entry.running().is_none()
-                && objects.edge.snapshots.has_tenant(&entry.owner.tenant)
+                && is_wanted(&entry.owner.tenant)
                 && batches().all(|batch| batch.progress.results.iter().all(|file| file.id != entry.id))
         });
         all.sort_by_cached_key(|entry| {
@@ -41,14 +41,14 @@ impl<'a> Transfer<'a> {
     }
 
     /// `None` if the object is gone or moving, or one of its batches has a runner.
-    pub(super) async fn begin(objects: &'a StoredObjects, id: &str) -> Option<Self> {
-        let store = &objects.local;
+    pub(super) async fn begin(objects: &StoredObjects, store: &'a ObjectStore, id: &str) -> Option<Self> {
         let _changing = store.lock_changes().await;
         store.check_unmoved(id).ok()?;
         let mut entries = vec![store.get(id)?];
         entries
             .extend(store.filter(|one| one.running().is_some_and(|batch| batch.order.input_file_id == id)));
-        if objects.shared.is_none() && entries.iter().any(|entry| objects.running.lock().contains(&entry.id))
+        if std::ptr::eq(store, objects.primary())
+            && entries.iter().any(|entry| objects.running.lock().contains(&entry.id))
         {
             return None;
         }
@@ -56,7 +56,7 @@ impl<'a> Transfer<'a> {
         Some(Self { store, entries })
     }
 
-    /// Removes the objects from the disk.
+    /// Removes the objects from their store.
     pub(super) async fn complete(&self) -> io::Result<()> {
         for entry in self.entries.iter().rev() {
             self.store.remove(&entry.owner.tenant, &entry.id).await?;
@@ -115,11 +115,11 @@ pub(super) async fn migrate(objects: Arc<StoredObjects>) {
         if ObjectStore::open(&objects).await.is_err() {
             continue;
         }
-        for id in Transfer::candidates(&objects) {
+        for id in Transfer::candidates(&objects.local, |tenant| edge.snapshots.has_tenant(tenant)) {
             if bucket.check().is_ok()
                 && !edge.node.draining.is_requested()
                 && let Some(_awaited) = objects.transfers.try_enter()
-                && let Some(transfer) = Transfer::begin(&objects, &id).await
+                && let Some(transfer) = Transfer::begin(&objects, &objects.local, &id).await
                 && let Err(error) = Box::pin(transfer.move_to_bucket(shared)).await
                 && !std::mem::replace(&mut has_warned, true)
             {

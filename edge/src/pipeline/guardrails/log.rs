@@ -7,13 +7,12 @@ mod collect;
 mod search;
 mod segments;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, RegionName, TenantId, TenantName};
+use base::{RegionName, TenantId, TenantName};
 use egress::{BodyBuffer, MemoryBudget};
 use runtime::{Host, StopToken};
 use serde::{Deserialize, Serialize};
@@ -23,7 +22,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use wire::catalog::policy::content_log::ContentLog;
 use wire::edge_query::{ContentEntry, ContentReply};
 
-use crate::snapshot::{ConfigSnapshot, SnapshotStore};
+use crate::snapshot::SnapshotStore;
 pub(super) use collect::LoggedCall;
 use collect::PendingEntry;
 use segments::SegmentStore;
@@ -34,8 +33,6 @@ const MAX_BATCH: usize = 128;
 const CONCURRENT_SEARCHES: usize = 2;
 /// The interval between deletions of expired segments.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// A log outlives its tenant's `content_log` by this long, so that a file which omits the field can be rolled back.
-const GRACE_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The handle of the content log.
 #[derive(Debug)]
@@ -71,8 +68,6 @@ struct LogWriter {
     snapshots: SnapshotStore,
     metrics: GuardrailMetrics,
     store: SegmentStore,
-    /// The settings of each log, and the time at which they were last in force.
-    last_settings: BTreeMap<TenantId, (Arc<ContentLog>, Mono)>,
     is_failing: bool,
 }
 
@@ -94,7 +89,6 @@ impl ContentLogger {
             snapshots: snapshots.clone(),
             metrics: metrics.clone(),
             store,
-            last_settings: BTreeMap::new(),
             is_failing: false,
         };
         drop(host.spawn("content-log", stop.track(writer.run(queue, stop.clone()))));
@@ -196,7 +190,6 @@ impl LogWriter {
             let Some(settings) = settings_of(&self.snapshots, tenant) else { continue };
             let own: Vec<_> = own.iter().map(|(_tenant, line)| line.as_slice()).collect();
             let written = self.store.append(tenant, &settings, &own, self.host.wall()).await;
-            self.last_settings.insert(tenant.clone(), (settings, self.host.now()));
             if written.is_ok() {
                 failed -= own.len();
                 self.metrics.count_log_entries("written", own.len());
@@ -211,29 +204,22 @@ impl LogWriter {
         if self.snapshots.age(self.host.now()) == Duration::MAX {
             return;
         }
-        let now = self.host.now();
-        let snapshot = self.snapshots.load();
-        self.last_settings.retain(|tenant, (_settings, seen)| {
-            let is_omitted =
-                snapshot.catalog().tenant(tenant).is_some_and(|one| one.policy.content_log.is_none());
-            is_omitted && now.since(*seen) < GRACE_PERIOD
-        });
         for tenant in self.store.tenants() {
-            if let Some(current) = settings_in(&snapshot, self.snapshots.home(), &tenant) {
-                self.last_settings.insert(tenant.clone(), (current, now));
-            }
-            let settings = if snapshot.catalog().has_tenant(&tenant) {
-                self.last_settings.get(&tenant).map(|(settings, _seen)| Arc::clone(settings))
-            } else {
-                // A restore may have lost the tenant. If it was deleted, `erase` follows.
-                self.store.implied_settings(&tenant).map(Arc::new)
-            };
-            if let Err(error) =
-                self.store.trim(&tenant, settings.as_deref(), self.host.retention_wall()).await
-            {
+            if let Err(error) = self.trim(&tenant).await {
                 self.report(Err(error));
             }
         }
+    }
+
+    /// Entries last as long as the settings under which they were written say. Stricter ones need central's permit.
+    async fn trim(&mut self, tenant: &TenantId) -> io::Result<()> {
+        let now = self.host.retention_wall();
+        self.store.expire(tenant, settings_of(&self.snapshots, tenant).as_deref(), now).await?;
+        let settings = settings_of(&self.snapshots, tenant);
+        if self.store.has_excess(tenant, settings.as_deref(), now) && self.snapshots.may_erase(tenant) {
+            self.store.trim(tenant, settings.as_deref(), now).await?;
+        }
+        Ok(())
     }
 
     /// Logs the first of consecutive failures.
@@ -248,10 +234,6 @@ impl LogWriter {
 
 /// A tenant's current settings, if its log may be kept in this region.
 fn settings_of(snapshots: &SnapshotStore, tenant: &TenantId) -> Option<Arc<ContentLog>> {
-    settings_in(&snapshots.load(), snapshots.home(), tenant)
-}
-
-fn settings_in(snapshot: &ConfigSnapshot, home: &RegionName, tenant: &TenantId) -> Option<Arc<ContentLog>> {
-    let settings = snapshot.catalog().tenant(tenant)?.policy.content_log.clone()?;
-    settings.regions.contains(home).then_some(settings)
+    let settings = snapshots.load().catalog().tenant(tenant)?.policy.content_log.clone()?;
+    settings.regions.contains(snapshots.home()).then_some(settings)
 }

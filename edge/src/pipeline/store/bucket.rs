@@ -5,6 +5,7 @@
 
 mod conditions;
 mod credentials;
+pub(crate) mod export;
 mod layout;
 pub(crate) mod records;
 mod retention;

@@ -49,13 +49,18 @@ impl ResponseStore {
         let Some(shared) = &self.shared else { return Ok(()) };
         shared.bucket.check()?;
         let now = self.node.host.wall();
-        let mut due = self.local_records(usize::MAX).await;
+        let mut due =
+            self.local_records(usize::MAX, &|one| self.node.snapshots.has_tenant(&one.tenant_id())).await;
         due.retain(|(record, _used)| now.since(record.created) >= min_age);
         in_windows(&due, |one| self.upload(shared, one.clone())).await.map(drop)
     }
 
-    /// Local records of existing tenants, until they have `max_bytes`.
-    pub(crate) async fn local_records(&self, max_bytes: usize) -> Vec<UsedRecord> {
+    /// Local records that are wanted, until they have `max_bytes`.
+    pub(crate) async fn local_records(
+        &self,
+        max_bytes: usize,
+        is_wanted: &(dyn Fn(&StoreRecord) -> bool + Sync),
+    ) -> Vec<UsedRecord> {
         self.loaded().await;
         let mut taken = Vec::new();
         let mut bytes = 0;
@@ -65,7 +70,7 @@ impl ResponseStore {
                 if bytes >= max_bytes {
                     break;
                 }
-                if self.node.snapshots.has_tenant(&record.tenant_id()) {
+                if is_wanted(record) {
                     bytes += table::size(record);
                     taken.push((Arc::clone(record), used));
                 }
@@ -83,9 +88,7 @@ impl ResponseStore {
     /// Takes over the records of a stopping edge. Returns false if this edge cannot.
     pub(crate) async fn adopt(&self, records: Vec<UsedRecord>) -> bool {
         self.loaded().await;
-        if !self.config.store
-            || records.iter().any(|(one, _used)| !self.node.snapshots.has_tenant(&one.tenant_id()))
-        {
+        if !self.config.store {
             return false;
         }
         for (record, used) in records {

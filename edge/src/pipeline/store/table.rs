@@ -150,8 +150,7 @@ impl RecordTable {
 
     /// Removes the records of the tenants that are deleted.
     pub(super) fn erase(&mut self, is_deleted: impl Fn(&TenantId) -> bool) {
-        // If any tenant of a name is deleted, so is its first.
-        for name in self.records.tenants().into_iter().filter(|name| is_deleted(&name.clone().into())) {
+        for name in self.records.tenants() {
             let ended = self.records.iter(&name).filter(|(_number, record)| is_deleted(&record.tenant_id()));
             let numbers: Vec<_> = ended.map(|(number, _record)| number).collect();
             numbers.into_iter().for_each(|number| self.evict(&name, number, "disallowed"));

@@ -64,7 +64,7 @@ async fn entries_are_read_only_within_the_logs_regions_and_the_calls_residency()
 }
 
 #[tokio::test]
-async fn an_edge_outside_the_logs_regions_writes_nothing_and_deletes_what_it_has() {
+async fn an_edge_outside_the_logs_regions_writes_nothing_and_shows_nothing() {
     let setup = GuardedEdge::start(LOGGED).await;
     entry_of(&setup, &setup.chat("one").await).await;
     setup.apply(&LOGGED.replace("[here, ", "[")).await;
@@ -75,7 +75,8 @@ async fn an_edge_outside_the_logs_regions_writes_nothing_and_deletes_what_it_has
             .await
             .contains(r#"portolan_content_log_entries_total{result="out_of_region"} 1"#)
     );
-    until(async || on_disk(&setup).await.is_empty().then_some(())).await;
+    assert_eq!(search(&setup, &query(), "there").await.entries, []);
+    assert_eq!(on_disk(&setup).await.lines().count(), 1);
 }
 
 #[tokio::test]
@@ -86,10 +87,10 @@ async fn a_log_survives_a_file_that_omits_its_setting() {
     setup.world.caller().with_key("sk-other").chat(chat("m", "swept", false).to_string()).await;
     until(async || (on_disk(&setup).await.lines().count() == 2).then_some(())).await;
     setup.apply("tenants: [{name: acme}, {name: other, content_log: {regions: [there]}}]").await;
-    until(async || (!on_disk(&setup).await.contains("swept")).then_some(())).await;
     assert_eq!(search(&setup, &query(), "here").await.entries, []);
     setup.apply(LOGGED).await;
     assert_eq!(search(&setup, &query(), "here").await.entries.len(), 1);
+    assert!(on_disk(&setup).await.contains("swept"));
 }
 
 #[tokio::test]

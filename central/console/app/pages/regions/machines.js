@@ -82,7 +82,7 @@ export function Machines({ mesh }) {
     { title: "Role", cell: ({ member }) => (!member ? "Edge only" : member.name === mesh.leader ? "Leader" : member.voter ? "Voter" : "Learner") },
     { title: "", align: "right", cell: (machine) => !isUp(machine) && replace(machine) },
   ];
-  return html`${removals.data?.map(({ target, step }) => html`<${Notice} key=${target}>Removing ${target}: ${step}<//>`)}
+  return html`${removals.data?.map(({ target, step, obstacle }) => html`<${Notice} key=${target}>Removing ${target}: ${obstacle ?? step}<//>`)}
     ${machines.length > 0 && html`<${Section} title="Machines" hint="Central chooses the voters"><${Table} label="Machines" columns=${columns} rows=${machines} rowKey=${columns[0].cell} /><//>`}
     ${replaced && html`<${ReplaceDialog} machine=${replaced} onClose=${() => setReplaced(null)} />`}`;
 }

@@ -8,7 +8,7 @@ import { limitFacts } from "./objects.js";
 /** @param {{tenant: Api.ConfigTenant}} props */
 export function Settings({ tenant }) {
   const labels = Object.entries(tenant.labels ?? {}).map(([name, value]) => `${name}=${value}`);
-  const effect = "A tenant can be deleted once it has no keys, members, or apps and budgets that were added later. Its usage stays.";
+  const effect = "A tenant can be deleted once it has no keys, members, or apps and budgets that were added later. Its files, batches, stored responses and content log are erased. Its usage stays.";
   return html`${isOperator()
       ? html`<${ObjectActions} kind="tenant" object=${tenant} effect=${effect} onDeleted=${() => go("tenants")} />`
       : html`<${Notice}>Only an operator can change these settings.<//>`}

@@ -17,6 +17,7 @@ use crate::registration::RegistrationCommand;
 use crate::removal::RemovalCommand;
 use crate::rollouts::{RolloutChange, RolloutCommand, RolloutPhase};
 use crate::state::ReplicatedState;
+use crate::tenants::retention::Erasure;
 use crate::{CatalogChange, Command, CredentialId, StagedChange};
 
 /// The description of a command, taken before it is applied.
@@ -98,6 +99,9 @@ impl ReplicatedState {
             },
             Command::ServerRegistration(registration) => registration_subject(registration),
             Command::Verified(run) => AuditSubject::new("model.verify", &run.model, is_requested),
+            Command::Erase(Only(Erasure::Tenant(name))) => AuditSubject::new("tenant.erase", name, true),
+            // The deletion has its own record.
+            Command::Erase(Only(Erasure::Deletion(_))) => subject("tenant.erase", false),
             Command::PurgeCache(purge) => AuditSubject::new("cache.purge", &purge.scope, false),
             Command::ApproveTools(change) => AuditSubject::new("mcp.approvals", &change.server, false),
             Command::FeedRead(_) => subject("provider.status", false),
@@ -141,6 +145,9 @@ impl ReplicatedState {
             }
             RemovalCommand::Finish(target) => {
                 AuditSubject::new("removal.finish", target, pending.contains_key(target))
+            }
+            RemovalCommand::SetMove(Only((target, objects))) => {
+                AuditSubject::new("removal.force", target, objects.is_some() && pending.contains_key(target))
             }
             RemovalCommand::Recover(_) => AuditSubject::new("mesh.recover", "", true),
         }

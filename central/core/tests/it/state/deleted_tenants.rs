@@ -5,6 +5,7 @@ use central_core::access::{
     AdminToken, AdminTokenCommand, ConsoleCommand, ConsoleCredential, Grant, Principal, Reach, TokenIdentity,
     visible_change_counts,
 };
+use central_core::tenants::retention::{Erasure, GRACE_PERIOD};
 use wire::catalog::AdminRole;
 
 use super::*;
@@ -122,6 +123,81 @@ fn a_deletion_at_level_2_keeps_the_state_at_that_level_and_counts_once_it_is_rai
 }
 
 #[test]
+fn a_tenant_returns_with_one_of_its_credentials_and_a_stranger_of_its_name_does_not() {
+    let issuer = |url: &str| {
+        format!(
+            "tenants: [{{name: other}}, {{name: acme}}]\napps: [{{tenant: acme, name: web}}]\n\
+             issuers: [{{name: idp, url: '{url}', audiences: [a], clients: [{{name: c, tenant: acme, app: web}}]}}]"
+        )
+    };
+    let bare = "tenants: [{name: other}, {name: acme}]\napps: [{tenant: acme, name: web}]".to_owned();
+    for (before, after, returns) in [
+        (WITH.to_owned(), WITH.to_owned(), true),
+        (WITH.to_owned(), WITH.replace("sk-0123", "sk-3210"), false),
+        (WITH.to_owned(), bare.clone(), false),
+        (bare.clone(), bare, false),
+        (issuer("https://a.example"), issuer("https://a.example"), true),
+        (issuer("https://a.example"), issuer("https://b.example"), false),
+    ] {
+        let mut log = Log::new();
+        log.apply(Command::RaiseLevel { to: 5 });
+        apply(&mut log, &before);
+        let budgets = budget_ids(&log);
+        apply(&mut log, WITHOUT);
+        apply(&mut log, &after);
+        assert_eq!([generation(&log), app_generation(&log)].map(|one| one == 0), [returns; 2], "{after}");
+        assert!(budget_ids(&log).iter().all(|id| budgets.contains(id) == returns), "{after}");
+    }
+}
+
+#[test]
+fn a_tenant_returns_although_a_stranger_had_its_name_meanwhile() {
+    let mut log = started(5);
+    apply(&mut log, WITHOUT);
+    apply(&mut log, &WITH.replace("sk-0123", "sk-3210"));
+    let stranger = generation(&log);
+    apply(&mut log, WITHOUT);
+    apply(&mut log, WITH);
+    assert_eq!((generation(&log), app_generation(&log)), (0, 0));
+    assert_eq!(may_erase(&log, stranger), [false, true]);
+}
+
+#[test]
+fn an_app_returns_with_its_key_unless_it_was_deleted() {
+    for (is_deleted, secret) in [(false, "sk-0123"), (false, "sk-3210"), (true, "sk-0123")] {
+        let mut log = started(5);
+        apply(&mut log, "tenants: [{name: other}, {name: acme}]");
+        if is_deleted {
+            log.apply(Command::Erase(Only(Erasure::Deletion(log.state.epoch()))));
+        }
+        apply(&mut log, &WITH.replace("sk-0123", secret));
+        assert_eq!(app_generation(&log) == 0, !is_deleted && secret == "sk-0123");
+    }
+}
+
+#[test]
+fn content_may_be_erased_only_after_the_grace_period_or_on_request() {
+    let by_name = Erasure::Tenant("acme".parse().unwrap());
+    let strict = |setting: &str| WITH.replace("{name: acme}", &format!("{{name: acme, {setting}}}"));
+    for (next, erasure) in [
+        (WITHOUT.to_owned(), Erasure::Deletion(Epoch(2))),
+        (WITHOUT.to_owned(), by_name.clone()),
+        (strict("store_responses: false"), by_name.clone()),
+        (strict("residency: [eu]"), by_name.clone()),
+        (strict("content_log: {regions: [eu]}"), by_name),
+    ] {
+        let mut log = started(5);
+        apply(&mut log, &next);
+        assert_eq!(may_erase(&log, 0), [false, true], "{next}");
+        log.apply(Command::Erase(Only(erasure)));
+        assert_eq!(may_erase(&log, 0), [true, true], "{next}");
+        apply(&mut log, WITH);
+        assert_eq!(generation(&log) != 0, next == WITHOUT, "an erased tenant does not return");
+    }
+    assert_eq!(may_erase(&Log::new(), 0), [false, false], "a restore may have lost the tenant");
+}
+
+#[test]
 fn the_record_of_a_reused_name_keeps_its_bytes() {
     let mut log = started(3);
     apply(&mut log, WITHOUT);
@@ -172,6 +248,19 @@ fn roll_back(log: &mut Log, to: u64) -> CommandReply {
 
 fn generation(log: &Log) -> u64 {
     log.state.catalog().tenants.get("acme").unwrap().id().generation
+}
+
+fn app_generation(log: &Log) -> u64 {
+    log.state.catalog().apps.values().next().unwrap().generation.0
+}
+
+/// Whether the content of a tenant `acme` may be erased an hour before the end of the grace period, and an hour after.
+fn may_erase(log: &Log, generation: u64) -> [bool; 2] {
+    let id = base::TenantId { name: "acme".parse().unwrap(), generation };
+    let changed = log.state.history().records().last().map(|record| record.at).unwrap_or_default();
+    let hour = std::time::Duration::from_hours(1);
+    [GRACE_PERIOD.saturating_sub(hour), GRACE_PERIOD + hour]
+        .map(|age| log.state.may_erase(&id, changed.plus(age)))
 }
 
 fn budget_ids(log: &Log) -> Vec<BudgetId> {

@@ -1,7 +1,7 @@
 //! A property test: random changes by the files, the operator and tenants' admins, with deletions and restarts.
 //!
 //! The gateway always starts, a secret that left the files is refused, no marked text reaches a forbidden server or
-//! another tenant, and none is on disk after its tenant's deletion. `PROPTEST_RNG_SEED` selects the sequences, and a
+//! another tenant, and none is on disk after `tenants erase`. `PROPTEST_RNG_SEED` selects the sequences, and a
 //! failure prints the steps.
 
 use std::collections::BTreeSet;
@@ -339,6 +339,10 @@ impl World {
 
     fn check_erasure(&mut self) {
         let data = self.site.path("data");
+        assert!(file_with(&data, "-of-customer-").is_some(), "nothing was kept");
+        for name in TENANTS {
+            self.site.json(&format!("tenants erase {name} --json --mesh data"));
+        }
         until(|| {
             let found = file_with(&data, "-of-customer-");
             self.steps.push(format!("marked text in {found:?}"));

@@ -3,18 +3,21 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use base::Role;
+use base::{RegionName, Role, TenantId};
 use mesh::{FrameReceiver, FrameSender, MeshConnection};
 use wire::codec;
 use wire::stored::HandoverMessage;
 
 use super::channel::Channel;
+use super::{may_move, residency_of_files, residency_of_record};
 use crate::api::stored::content::Content;
-use crate::api::stored::store::{ObjectStore, StoredEntry};
+use crate::api::stored::store::{ObjectStore, StoredEntry, StoredObject};
 use crate::api::stored::{StoredObjects, locate, runner};
+use crate::pipeline::services::Edge;
+use crate::pipeline::store::durability::UsedRecord;
 use crate::pipeline::store::storage::FileAccess;
 
-/// Serves a handover from another edge of this region, unless this one is stopping too.
+/// Serves a handover from another edge, unless this one is stopping too.
 pub(crate) fn accept(
     objects: &Arc<StoredObjects>,
     origin: &MeshConnection,
@@ -24,36 +27,44 @@ pub(crate) fn accept(
     let permit = objects.transfers.try_enter();
     let peer = origin.peer();
     let own = Arc::clone(objects);
-    if permit.is_none()
-        || objects.is_stopping()
-        || peer.role != Role::Edge
-        || peer.region != own.edge.node.region
-    {
+    let from = peer.region.clone();
+    if permit.is_none() || objects.is_stopping() || peer.role != Role::Edge {
         return;
     }
     drop(objects.edge.host.spawn("adoption", async move {
-        if let Err(error) = Box::pin(receive(&own, Channel { edge: &own.edge, sender, receiver })).await {
+        if let Err(error) =
+            Box::pin(receive(&own, &from, Channel { edge: &own.edge, sender, receiver })).await
+        {
             tracing::debug!(%error, "a handover from another edge ended early");
         }
         drop(permit);
     }));
 }
 
-async fn receive(objects: &Arc<StoredObjects>, mut channel: Channel<'_>) -> io::Result<()> {
+async fn receive(
+    objects: &Arc<StoredObjects>,
+    from: &RegionName,
+    mut channel: Channel<'_>,
+) -> io::Result<()> {
+    let edge = &*objects.edge;
     channel.send(HandoverMessage::Accepted).await?;
     let offer = channel.receive().await?;
     match offer {
         HandoverMessage::Records(length) => {
-            let records =
+            let records: Vec<UsedRecord> =
                 codec::decode_state(&channel.receive_bytes(length).await?).map_err(io::Error::other)?;
-            if !objects.edge.responses.adopt(records).await {
+            let is_allowed = records.iter().all(|(record, _used)| {
+                watch_if_missing(edge, &record.tenant_id());
+                may_move(residency_of_record(edge, record), from, &edge.node.region)
+            });
+            if !is_allowed || !edge.responses.adopt(records).await {
                 return Err(ErrorKind::Unsupported.into());
             }
         }
         HandoverMessage::Objects(length) => {
             let entries: Vec<StoredEntry> = serde_json::from_slice(&channel.receive_bytes(length).await?)?;
             let store = ObjectStore::open(objects).await?;
-            check(objects, &entries)?;
+            check(objects, from, &entries)?;
             if let Err(error) = receive_objects(objects, &mut channel, &entries).await {
                 discard(store, &entries).await?;
                 return Err(error);
@@ -66,10 +77,22 @@ async fn receive(objects: &Arc<StoredObjects>, mut channel: Channel<'_>) -> io::
     channel.confirm().await
 }
 
-fn check(objects: &StoredObjects, entries: &[StoredEntry]) -> io::Result<()> {
+/// Content that arrives within its grace period must be erased at the end of it.
+fn watch_if_missing(edge: &Edge, tenant: &TenantId) -> bool {
+    let is_missing = !edge.snapshots.has_tenant(tenant);
+    let _may_erase_now = is_missing && edge.snapshots.may_erase(tenant);
+    is_missing
+}
+
+fn check(objects: &StoredObjects, from: &RegionName, entries: &[StoredEntry]) -> io::Result<()> {
     let is_valid = |entry: &StoredEntry| {
         let mut ids = Content::all_of(entry).into_iter().map(|content| content.id).chain([entry.id.clone()]);
-        ids.all(|id| locate::parse_id(&id).is_some()) && runner::can_adopt(&objects.edge, entry)
+        let edge = &*objects.edge;
+        let tenant = &entry.owner.tenant;
+        ids.all(|id| locate::parse_id(&id).is_some())
+            && may_move(residency_of_files(edge, tenant, from), from, &edge.node.region)
+            // The batches of a missing tenant wait for it.
+            && (watch_if_missing(edge, tenant) || runner::can_adopt(edge, entry))
     };
     let bytes =
         entries.iter().map(StoredEntry::bytes).fold(objects.local.used_bytes(None), u64::saturating_add);
@@ -101,8 +124,13 @@ async fn receive_objects(
     channel.wait_for(HandoverMessage::Commit).await?;
     let _changing = store.lock_changes().await;
     for entry in new {
+        let mut entry = entry.clone();
+        if let StoredObject::Batch(batch) = &mut entry.object {
+            // A fencing token from a bucket would exclude this edge's runner.
+            batch.runner = 0;
+        }
         store.put(entry.clone()).await?;
-        runner::start(objects, entry);
+        runner::start(objects, &entry);
     }
     Ok(())
 }

@@ -18,19 +18,30 @@ const MAX_TOTAL_BYTES: u64 = 4 << 30;
 const SEGMENTS_PER_LOG: u32 = 8;
 const MAX_SEGMENT_BYTES: u64 = 4 << 20;
 const MAX_SEGMENT_TIME: Duration = Duration::from_secs(86_400);
+/// The longest retention that a tenant can have.
+const MAX_RETENTION: Duration = Duration::from_hours(90 * 24);
 
 /// The segments of all tenants.
 pub(super) struct SegmentStore {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     logs: BTreeMap<TenantId, RotatingLog>,
+    /// The size that each log may keep until it is trimmed to a lower limit.
+    allowances: BTreeMap<TenantId, u64>,
     bytes: u64,
     max_bytes: u64,
 }
 
 impl SegmentStore {
     pub(super) const fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Self {
-        Self { disk, dir, logs: BTreeMap::new(), bytes: 0, max_bytes: MAX_TOTAL_BYTES }
+        Self {
+            disk,
+            dir,
+            logs: BTreeMap::new(),
+            allowances: BTreeMap::new(),
+            bytes: 0,
+            max_bytes: MAX_TOTAL_BYTES,
+        }
     }
 
     /// Finds the segments of earlier processes.
@@ -60,12 +71,24 @@ impl SegmentStore {
         self.logs.get(tenant).into_iter().flat_map(|log| log.segments().iter().rev()).cloned().collect()
     }
 
-    /// Settings for a log whose own are unknown. The span of a segment implies a lower bound of the retention.
-    pub(super) fn implied_settings(&self, tenant: &TenantId) -> Option<ContentLog> {
-        let newest = self.logs.get(tenant)?.segments().back()?;
-        let retention = newest.end.since(newest.start).saturating_mul(SEGMENTS_PER_LOG);
-        let retention_s = u32::try_from(retention.as_secs()).ok()?;
-        Some(ContentLog { regions: Vec::new(), retention_s, redact: Vec::new(), max_bytes: u64::MAX })
+    /// Deletes the segments that are beyond both the retention of `settings` and the one that their span implies.
+    pub(super) async fn expire(
+        &mut self,
+        tenant: &TenantId,
+        settings: Option<&ContentLog>,
+        now: WallMs,
+    ) -> io::Result<()> {
+        let has_expired = |oldest: &Segment| {
+            let span = oldest.end.since(oldest.start);
+            // A start can be a little late.
+            let is_capped = span + Duration::from_secs(1) >= MAX_SEGMENT_TIME;
+            let implied = if is_capped { MAX_RETENTION } else { span.saturating_mul(SEGMENTS_PER_LOG) };
+            now.since(oldest.end) >= implied.max(settings.map(retention).unwrap_or_default())
+        };
+        while self.logs.get(tenant).and_then(|log| log.segments().front()).is_some_and(has_expired) {
+            self.remove_oldest(tenant).await?;
+        }
+        Ok(())
     }
 
     /// Appends `lines`, and then deletes the oldest segments beyond the limits.
@@ -76,13 +99,18 @@ impl SegmentStore {
         lines: &[&[u8]],
         now: WallMs,
     ) -> io::Result<()> {
+        let size = |store: &Self| store.logs.get(tenant).map_or(0, RotatingLog::bytes);
+        let allowance =
+            self.allowances.get(tenant).copied().unwrap_or_else(|| size(self)).max(settings.max_bytes);
+        self.allowances.insert(tenant.clone(), allowance);
         let mut pending = Vec::new();
         for (index, line) in lines.iter().enumerate() {
             pending.extend_from_slice(line);
             if pending.len() as u64 >= segment_bytes(settings) || index + 1 == lines.len() {
                 self.write(tenant, settings, std::mem::take(&mut pending), now).await?;
-                // Only the periodic trim deletes by age, with a time that a wrong clock does not move.
-                self.trim(tenant, Some(settings), WallMs::default()).await?;
+                while size(self) > allowance {
+                    self.remove_oldest(tenant).await?;
+                }
             }
         }
         while self.bytes > self.max_bytes {
@@ -97,6 +125,15 @@ impl SegmentStore {
         Ok(())
     }
 
+    /// Whether [`Self::trim`] would delete something.
+    pub(super) fn has_excess(&self, tenant: &TenantId, settings: Option<&ContentLog>, now: WallMs) -> bool {
+        self.logs.get(tenant).is_some_and(|log| {
+            settings.zip(log.segments().front()).is_none_or(|(settings, oldest)| {
+                log.bytes() > settings.max_bytes || now.since(oldest.end) >= retention(settings)
+            })
+        })
+    }
+
     /// Deletes a tenant's segments that are beyond its retention or size; all of them without `settings`.
     pub(super) async fn trim(
         &mut self,
@@ -104,12 +141,8 @@ impl SegmentStore {
         settings: Option<&ContentLog>,
         now: WallMs,
     ) -> io::Result<()> {
-        let is_excess = |log: &RotatingLog| {
-            settings.zip(log.segments().front()).is_none_or(|(settings, oldest)| {
-                log.bytes() > settings.max_bytes || now.since(oldest.end) >= retention(settings)
-            })
-        };
-        while self.logs.get(tenant).is_some_and(is_excess) {
+        self.allowances.remove(tenant);
+        while self.has_excess(tenant, settings, now) {
             self.remove_oldest(tenant).await?;
         }
         Ok(())
@@ -143,6 +176,7 @@ impl SegmentStore {
         self.bytes -= log.remove_oldest(&*self.disk).await?;
         if log.segments().is_empty() {
             self.logs.remove(tenant);
+            self.allowances.remove(tenant);
         }
         Ok(())
     }
@@ -202,6 +236,24 @@ mod tests {
         store.append(&small, &SETTINGS, &[LINE; 6], at(0)).await.unwrap();
         let on_disk = open(&dir).await;
         assert_eq!([on_disk.logs[&large].bytes(), on_disk.logs[&small].bytes()], [600, 300]);
+    }
+
+    #[tokio::test]
+    async fn lower_limits_delete_nothing_until_the_log_is_trimmed_to_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let tenant = "acme".parse().unwrap();
+        open(&dir).await.append(&tenant, &SETTINGS, &[LINE; 16], at(0)).await.unwrap();
+        let mut store = open(&dir).await;
+        let lower = ContentLog { retention_s: 8, max_bytes: 100, ..SETTINGS };
+        store.append(&tenant, &lower, &[LINE; 2], at(30)).await.unwrap();
+        store.expire(&tenant, Some(&lower), at(30)).await.unwrap();
+        assert_eq!(store.bytes(), 800, "new entries only take the place of the oldest");
+        store.expire(&tenant, None, at(38)).await.unwrap();
+        assert_eq!(store.bytes(), 800);
+        store.trim(&tenant, Some(&lower), at(38)).await.unwrap();
+        assert_eq!(store.bytes(), 100);
+        store.expire(&tenant, None, at(40)).await.unwrap();
+        assert_eq!(store.bytes(), 0);
     }
 
     async fn open(dir: &tempfile::TempDir) -> SegmentStore {

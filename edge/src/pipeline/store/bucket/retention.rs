@@ -119,7 +119,7 @@ impl BucketRecords {
     }
 
     /// All written uses of a tenant, and the keys that hold them.
-    async fn read_uses(&self, tenant: &TenantId) -> io::Result<(Uses, Vec<String>)> {
+    pub(super) async fn read_uses(&self, tenant: &TenantId) -> io::Result<(Uses, Vec<String>)> {
         let listed = self.bucket.list(&tenants::key(USES, tenant, "")).await?;
         let keys: Vec<_> = listed.into_iter().map(|one| one.key).collect();
         let mut all = Uses::new();

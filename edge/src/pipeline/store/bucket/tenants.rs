@@ -1,9 +1,8 @@
 //! The tenants that have content in the bucket, and the erasure of deleted ones.
 //!
-//! Keys have the form `KIND/TENANT@GENERATION@REST`. An edge may have a configuration from before a tenant was created,
-//! so the tenant's absence proves nothing. Before it stores content, an edge therefore writes its configuration's
-//! revision to `tenants/TENANT@GENERATION@ERA`. Only a configuration of that era and at least that revision, or a later
-//! generation of the name, shows a deletion.
+//! Keys have the form `KIND/TENANT@GENERATION@REST`. Before it stores content, an edge writes
+//! `tenants/TENANT@GENERATION@ERA`, by which sweeps find the tenant. It holds the configuration's revision, from which
+//! release 0.4 tells a deleted tenant from one that it does not know yet.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +23,7 @@ pub(crate) const DATA: &str = "data/";
 pub(crate) const LEASES: &str = "leases/";
 /// The requests of background responses that wait for an edge.
 pub(crate) const SUSPENDED: &str = "suspended/";
-const TENANTS: &str = "tenants/";
+pub(super) const TENANTS: &str = "tenants/";
 
 /// An edge that goes on storing repeats a registration after this long.
 const REGISTRATION_TTL: Duration = Duration::from_secs(30);
@@ -86,21 +85,20 @@ impl Bucket {
             let snapshot = self.node.snapshots.load();
             let stamp = snapshot.stamp();
             let catalog = snapshot.catalog();
+            // No wait may separate the configuration from the permit, which holds only for it.
             let Some(tenant) = catalog.tenant(&id) else {
-                let has_successor =
-                    catalog.tenants.get(&id.name).is_some_and(|one| one.policy.generation.0 > id.generation);
-                if has_successor || self.is_covered(&listed, stamp).await? || base::mutant!(NewTenantErased) {
+                if self.node.snapshots.may_erase(&id) || base::mutant!(NewTenantErased) {
                     self.erase(&id, &listed).await?;
                 }
                 continue;
             };
+            let is_excluded = !tenant.steering.residency.allows(&self.node.region);
+            if (is_excluded || tenant.storage.discards_responses) && self.node.snapshots.may_erase(&id) {
+                records::erase(self, &id, is_excluded).await?;
+            }
             if era.parse().is_ok_and(|era| Era(era) < stamp.era) {
                 self.write_registration(&id, stamp).await?;
                 self.delete(&listed.key).await?;
-            }
-            let is_excluded = !tenant.steering.residency.allows(&self.node.region);
-            if (is_excluded || tenant.storage.discards_responses) && self.is_covered(&listed, stamp).await? {
-                records::erase(self, &id, is_excluded).await?;
             }
             present.push(id);
         }
@@ -111,13 +109,6 @@ impl Bucket {
         let key = key(TENANTS, tenant, &stamp.era.0.to_string());
         let body = serde_json::to_vec(&stamp)?;
         self.put(&key, &body.into(), Precondition::None).await.map(drop)
-    }
-
-    /// Whether the configuration `own` includes all changes up to a registration.
-    async fn is_covered(&self, registration: &ListedObject, own: Stamp) -> io::Result<bool> {
-        let object = self.get(&registration.key).await?;
-        let written = object.and_then(|object| serde_json::from_slice::<Stamp>(&object.body).ok());
-        Ok(written.is_some_and(|written| written.era == own.era && written <= own))
     }
 
     async fn erase(&self, tenant: &TenantId, registration: &ListedObject) -> io::Result<()> {

@@ -21,7 +21,8 @@ fn a_learner_takes_over_from_the_only_voter_and_its_backup_can_be_restored() {
     until(|| site.json("ledger check --json --mesh us")["rows"][0]["receipts"] == 2 * CALL_COST);
     assert_eq!(site.json("nodes replace serve-edge --json --mesh us")["region"], "eu");
     stop(start(&site, &format!("--data ap --join {token} {LOCAL}")));
-    assert_eq!(site.json("regions remove ap --json --mesh us")["edges"], json!(["ap-1-edge"]));
+    refuses(&site, "regions remove ap --mesh us", 5, "ap-1-edge does not answer");
+    assert_eq!(site.json("regions remove ap --force --json --mesh us")["edges"], json!(["ap-1-edge"]));
 
     site.json("backup saved --json --mesh us");
     stop(survivor);

@@ -1,0 +1,161 @@
+//! The handover of an edge whose region is being removed. Central starts it and waits for its end, so it has no timeout,
+//! and it also empties the bucket.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use base::TenantName;
+use runtime::Lock;
+use tokio::sync::watch;
+use wire::catalog::Residency;
+use wire::edge_query::{Holding, MoveResult, ObjectPlace};
+
+use super::{
+    PASS_INTERVAL, count_local, give_local, give_objects, may_move, receivers, residency_of_files,
+    residency_of_record, send_records, visit_records,
+};
+use crate::api::stored::StoredObjects;
+use crate::api::stored::store::ObjectStore;
+use crate::api::stored::transfer::SEARCH_TIME;
+use crate::pipeline::services::Edge;
+use crate::pipeline::store::bucket::export::RecordExport;
+use crate::pipeline::store::durability::UsedRecord;
+
+/// The records that wait in memory for their removal from the bucket.
+const RECORDS_PER_REMOVAL: usize = 512;
+
+/// Central hears of an obstacle after this many passes without progress.
+const PATIENCE: u32 = 10;
+
+/// Central's order, and its result so far.
+#[derive(Debug, Default)]
+pub(crate) struct Evacuation {
+    order: watch::Sender<Option<ObjectPlace>>,
+    result: Lock<Option<MoveResult>>,
+}
+
+impl Evacuation {
+    /// Takes an order, if it goes further than the earlier ones.
+    pub(crate) fn order(&self, place: Option<ObjectPlace>) -> Option<MoveResult> {
+        self.order.send_modify(|order| *order = place.max(*order));
+        self.result.lock().clone()
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        self.order.borrow().is_some()
+    }
+
+    pub(crate) async fn begun(&self) {
+        drop(self.order.subscribe().wait_for(Option::is_some).await);
+    }
+}
+
+/// Carries out central's orders. The edge must have drained.
+pub(crate) async fn run(objects: &Arc<StoredObjects>) -> ! {
+    let evacuation = &objects.evacuation;
+    let mut previous = None;
+    let mut idle_passes = 0;
+    loop {
+        let place = evacuation.order.borrow().unwrap_or(ObjectPlace::Disk);
+        let left = Box::pin(give_all(objects, place)).await.map_err(|error| error.to_string());
+        let state = Some((place, left.clone().ok()));
+        idle_passes = if std::mem::replace(&mut previous, state) == state { idle_passes + 1 } else { 0 };
+        let obstacle = match left {
+            Ok(0) => None,
+            Ok(left) => Some(format!(
+                "no edge takes {left} stored objects, because those within their residency are full or do not answer"
+            )),
+            Err(why) => Some(format!("its stored objects cannot be read: {why}")),
+        };
+        let is_emptied = obstacle.is_none();
+        if is_emptied || idle_passes >= PATIENCE {
+            *evacuation.result.lock() = Some(MoveResult { place, obstacle });
+        } else {
+            evacuation.result.lock().take_if(|result| result.place == place);
+        }
+        if is_emptied {
+            drop(evacuation.order.subscribe().wait_for(|order| *order > Some(place)).await);
+        } else {
+            objects.edge.host.sleep(PASS_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns the number of objects that may be left. A listing has a limit, so only an empty one proves a bucket empty.
+async fn give_all(objects: &Arc<StoredObjects>, place: ObjectPlace) -> io::Result<usize> {
+    let edge = &*objects.edge;
+    ObjectStore::open(objects).await?;
+    give_local(objects).await;
+    edge.responses.flush().await;
+    let mut left = count_local(objects).await;
+    let Some(shared) = objects.shared.as_ref().filter(|_shared| place == ObjectPlace::Bucket) else {
+        return Ok(left);
+    };
+    shared.refresh_all(None).await?;
+    left += shared.filter(|_entry| true).len();
+    give_objects(objects, shared).await;
+    let Some(mut export) = RecordExport::begin(&edge.responses).await? else { return Ok(left) };
+    let receivers = receivers(objects).await;
+    let mut given = Vec::new();
+    while let Some(mut records) = export.next().await? {
+        left += records.len();
+        for receiver in &receivers {
+            let allowed: Vec<_> = records
+                .extract_if(.., |(record, _used)| {
+                    may_move(residency_of_record(edge, record), &edge.node.region, &receiver.region)
+                })
+                .collect();
+            if !allowed.is_empty() && send_records(objects, &allowed, receiver).await.is_ok() {
+                given.extend(allowed);
+            } else {
+                records.extend(allowed);
+            }
+        }
+        if given.len() >= RECORDS_PER_REMOVAL {
+            remove_given(edge, &export, &std::mem::take(&mut given)).await?;
+        }
+    }
+    remove_given(edge, &export, &given).await.map(|()| left)
+}
+
+/// A search that has just missed the records at their receiver must still find them here.
+async fn remove_given(edge: &Edge, export: &RecordExport<'_>, records: &[UsedRecord]) -> io::Result<()> {
+    if !records.is_empty() {
+        edge.host.sleep(SEARCH_TIME).await;
+    }
+    export.remove(records).await
+}
+
+/// What a removal would have to move, except the records in a bucket, which would all have to be read.
+pub(crate) async fn holdings(objects: &Arc<StoredObjects>, place: ObjectPlace) -> io::Result<Vec<Holding>> {
+    let edge = &*objects.edge;
+    let mut entries = ObjectStore::open(objects).await?.filter(|_entry| true);
+    if let Some(shared) = objects.shared.as_ref().filter(|_shared| place == ObjectPlace::Bucket) {
+        shared.refresh_all(None).await?;
+        entries.extend(shared.filter(|_entry| true));
+    }
+    let all = Lock::<BTreeMap<(TenantName, Option<Residency>), u64>>::default();
+    for entry in entries {
+        let tenant = &entry.owner.tenant;
+        let regions = residency_of_files(edge, tenant, &edge.node.region);
+        *all.lock().entry((tenant.name.clone(), regions)).or_default() += entry.bytes();
+    }
+    visit_records(edge, &|record| {
+        all.lock().entry((record.tenant.clone(), residency_of_record(edge, record))).or_default();
+    })
+    .await;
+    let all = std::mem::take(&mut *all.lock());
+    Ok(all
+        .into_iter()
+        .map(|((tenant, regions), file_bytes)| Holding { tenant, regions, file_bytes })
+        .collect())
+}
+
+/// The bytes of files that this edge takes from others. With a bucket, they only pass through its disk.
+pub(crate) fn file_space(objects: &StoredObjects) -> u64 {
+    if objects.shared.is_some() {
+        return u64::MAX;
+    }
+    (objects.config.stored_bytes as u64).saturating_sub(objects.local.used_bytes(None))
+}
