@@ -297,10 +297,11 @@ impl Deployment {
         }
     }
 
-    /// Starts an edge with further `tables` in its file.
+    /// Starts an edge with further `tables` in its file, which top-level keys may precede.
     pub fn start_edge_with(&self, name: &str, tables: &str) {
         if let Some(DeployedNode { machine, kind: DeployedKind::Edge(text) }) = self.nodes.get(name) {
-            let kind = DeployedKind::Edge(format!("{text}{tables}"));
+            let (keys, tables) = tables.split_at(tables.find('[').unwrap_or(tables.len()));
+            let kind = DeployedKind::Edge(format!("{keys}{text}{tables}"));
             self.start_node(name, &DeployedNode { machine: machine.clone(), kind });
         }
     }

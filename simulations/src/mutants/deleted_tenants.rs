@@ -1,9 +1,9 @@
-//! Deletes tenants and gives their names to others while edges are cut off or without power, and restores a backup that
-//! lacks a tenant. The invariants:
+//! Deletes tenants and gives their names to others while edges are cut off or without power, applies wrong files, and
+//! restores a backup that lacks a tenant. The invariants:
 //!
-//! - `retained`: a tenant that was not deleted can read all that it stored.
+//! - `retained`: a tenant that was not erased can read all that it stored.
 //! - `isolated`: no tenant can read what another stored.
-//! - `erased`: within a minute of an edge's return, its disk has no text of a deleted tenant.
+//! - `erased`: within a minute of an edge's return, its disk has no text of an erased tenant.
 
 use std::error::Error;
 use std::path::Path;
@@ -16,7 +16,7 @@ use central::api::ApplyRequest;
 use central::backup::{RestoreTarget, restore, verify};
 use central_core::yaml::{ResolvedSecrets, SourceFile};
 use http::header::CONTENT_TYPE;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use runtime::Host;
 use serde_json::{Value, json};
 
@@ -67,6 +67,7 @@ async fn perform(world: World) -> StepResult<Vec<Violation>> {
     let mut drill = Drill { world, mesh, clients, customers: Vec::new(), violations: Vec::new() };
     drill.add("steady").await?;
     drill.store().await?;
+    drill.apply_wrong_files().await?;
     for is_restored in [false, true, false] {
         if is_restored {
             drill.lose_and_add_again().await?;
@@ -80,6 +81,7 @@ async fn perform(world: World) -> StepResult<Vec<Violation>> {
         drill.delete_without(away, random.below(2) == 0, random.below(2) == 0).await?;
         drill.check().await?;
     }
+    drill.opt_out().await?;
     Ok(drill.violations)
 }
 
@@ -118,12 +120,55 @@ impl Drill {
         if is_replaced {
             self.add("acme").await?;
         }
+        self.erase("acme").await?;
         self.world.sleep(2 * SECOND).await;
         self.world.heal();
         if loses_power {
             self.mesh.start(edge);
         }
         if is_replaced { self.store().await } else { self.wait_for_edges().await }
+    }
+
+    async fn erase(&self, name: &str) -> StepResult {
+        let path = format!("/v1/retained/{name}");
+        Ok(self.mesh.operator().ask::<Value>(CENTRAL, Method::DELETE, &path, &()).await.map(drop)?)
+    }
+
+    /// Runs for a while, and through a restart, without the tenants, without their apps, and with stricter settings.
+    async fn apply_wrong_files(&mut self) -> StepResult {
+        let places = self.places_of("-of-steady").await?;
+        for wrong in [
+            json!({"tenants": [], "apps": [], "keys": []}),
+            json!({"apps": [], "keys": []}),
+            json!({"tenants": [{"name": "steady", "store_responses": false, "residency": ["eu"]}]}),
+        ] {
+            self.apply_with(&wrong).await?;
+            self.wait_for_edges().await?;
+            self.machine("edge-us")?.crash();
+            self.mesh.start("edge-us");
+            self.world.sleep(15 * SECOND).await;
+            self.apply().await?;
+            self.wait_for_edges().await?;
+            self.check().await?;
+        }
+        let left = self.places_of("-of-steady").await?;
+        if left == places { Ok(()) } else { Err(format!("wrong files left text only in {left:?}").into()) }
+    }
+
+    /// Erases what a present tenant's settings exclude, and nothing else.
+    async fn opt_out(&self) -> StepResult {
+        let tenants: Vec<_> =
+            self.present().map(|one| json!({"name": one.name, "store_responses": false})).collect();
+        self.apply_with(&json!({"tenants": tenants})).await?;
+        self.erase("steady").await?;
+        self.world.sleep(75 * SECOND).await;
+        let [erased, kept] = [self.places_of("-of-steady").await?, self.places_of("-of-late").await?];
+        let has = |places: &[String], dir: &str| places.iter().any(|place| place.ends_with(dir));
+        let found = ["files", "responses", "content"].map(|dir| [has(&erased, dir), has(&kept, dir)]);
+        if found == [[true, true], [false, true], [false, true]] {
+            return Ok(());
+        }
+        Err(format!("the erased tenant's text is in {erased:?}, and another's in {kept:?}").into())
     }
 
     /// Restores a backup from before a tenant's creation, restarts an edge, and applies the files again.
@@ -147,12 +192,17 @@ impl Drill {
         self.check().await
     }
 
-    /// Makes the configuration that of the present customers. The limit of the model `slow` keeps batches running.
     async fn apply(&self) -> StepResult {
+        self.apply_with(&Value::Null).await
+    }
+
+    /// Makes the configuration that of the present customers, except for the lists in `replaced`. The limit of the model
+    /// `slow` keeps batches running.
+    async fn apply_with(&self, replaced: &Value) -> StepResult {
         let each = |object: fn(&Customer) -> Value| self.present().map(object).collect::<Value>();
         let replicas = ["eu", "us"]
             .map(|at| json!({"name": at, "region": at, "url": format!("http://model-{at}:{MODELS}")}));
-        let text = json!({
+        let mut text = json!({
             "tenants": each(|one| json!({"name": one.name, "content_log": {"regions": ["eu", "us"]}})),
             "apps": each(|one| json!({"tenant": one.name, "name": "app"})),
             "keys": each(|one| json!({"name": one.name, "tenant": one.name, "app": "app", "secret": secret(one)})),
@@ -161,6 +211,9 @@ impl Drill {
                 {"name": "slow", "output_cap": 8, "replicas": replicas, "limits": {"requests_per_min": 1}},
             ],
         });
+        if let Some(lists) = text.as_object_mut() {
+            lists.extend(replaced.as_object().cloned().unwrap_or_default());
+        }
         let files = vec![SourceFile { name: "tenants.yaml".to_owned(), text: text.to_string() }];
         let request = ApplyRequest {
             files,

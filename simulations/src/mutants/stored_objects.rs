@@ -1,4 +1,4 @@
-//! Stops, destroys and cuts off the edges that hold files, batches and conversations. The invariants:
+//! Stops, destroys, removes and cuts off the edges that hold files, batches and conversations. The invariants:
 //!
 //! - `retained`: every acknowledged object can be read at every running edge, and every batch completes.
 //! - `once`: the model gets no line of a batch twice, and each line has one result.
@@ -8,9 +8,11 @@
 //! - `refused`: what needs an unavailable bucket gets 503, and nothing else fails.
 
 mod background;
+mod churn;
 pub(super) mod drill;
 #[cfg(test)]
 mod large_batches;
+mod removal;
 
 use base::mutant::Mutant;
 use http::Method;
@@ -20,6 +22,7 @@ use test_kit::bucket::Vendor;
 use crate::deployment::chain;
 use crate::engine::{EngineOptions, World, run};
 use crate::invariants::Violation;
+use churn::Churn;
 use drill::{BUCKET, CENTRAL, Drill, EDGES, STORE, StepResult, id_of, text};
 
 /// One sequence of faults.
@@ -36,6 +39,9 @@ enum Story {
     EarlyStop,
     Damage,
     LostResults,
+    Churn(Churn),
+    Removal { has_bucket: bool },
+    Obstacles,
 }
 
 /// Plays every story with one seed, and returns the violations.
@@ -53,6 +59,11 @@ pub(super) fn play_all(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
         Story::Damage,
         Story::LostEdges(Vendor::Google),
         Story::LostResults,
+        Story::Churn(Churn::FULL),
+        Story::Churn(Churn { has_bucket: true, ..Churn::FULL }),
+        Story::Removal { has_bucket: false },
+        Story::Removal { has_bucket: true },
+        Story::Obstacles,
     ];
     all.into_iter().flat_map(|story| play(story, seed, mutant)).collect()
 }
@@ -72,8 +83,12 @@ fn play(story: Story, seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
 }
 
 async fn perform(world: World, story: Story) -> StepResult<Vec<Violation>> {
-    let mut drill = Drill::new(world).await?;
+    let removes = matches!(story, Story::Churn(_) | Story::Removal { .. } | Story::Obstacles);
+    let mut drill = Drill::new(world, if removes { &removal::EDGES } else { &EDGES }).await?;
     let ended = match story {
+        Story::Churn(churn) => Box::pin(churn::play(&mut drill, churn)).await,
+        Story::Removal { has_bucket } => Box::pin(removal::play(&mut drill, has_bucket)).await,
+        Story::Obstacles => Box::pin(removal::obstacles(&mut drill)).await,
         Story::Handover => Box::pin(handover(&mut drill)).await,
         Story::LostEdges(vendor) => Box::pin(lost_edges(&mut drill, vendor)).await,
         Story::Outage => Box::pin(outage(&mut drill)).await,
@@ -190,6 +205,10 @@ async fn erasure(drill: &mut Drill) -> StepResult {
     drill.cut(stale, &[CENTRAL])?;
     drill.running.remove(stale);
     drill.replace_tenant("later").await?;
+    drill.sleep(12).await;
+    let is_kept = drill.bucket.lock().objects.keys().any(|key| key.contains("objects/acme@"));
+    drill.require("retained", is_kept, "a tenant that left the files was erased at once".to_owned());
+    drill.admin(Method::DELETE, "/v1/retained/acme", json!(null)).await?;
     drill.store(first).await?;
     drill.sleep(55).await;
     drill.require_keys("acme@", 1);
@@ -353,6 +372,49 @@ mod tests {
     #[test]
     fn a_batch_whose_results_are_lost_fails() {
         assert_eq!(play(Story::LostResults, 1, None), []);
+    }
+
+    #[test]
+    fn a_removed_region_leaves_its_files_batches_and_conversations_in_another() {
+        for has_bucket in [false, true] {
+            assert_eq!(play(Story::Removal { has_bucket }, 1, None), [], "bucket: {has_bucket}");
+        }
+    }
+
+    #[test]
+    fn a_removal_stops_while_objects_cannot_move() {
+        assert_eq!(play(Story::Obstacles, 1, None), []);
+    }
+
+    #[test]
+    fn acknowledged_uploads_and_deletions_hold_through_kills_and_removals() {
+        check_churn(Churn { has_responses: false, ..Churn::FULL }, 1..5);
+    }
+
+    #[test]
+    fn acknowledged_responses_and_deletions_hold_through_removals() {
+        check_churn(Churn { has_kills: false, ..Churn::FULL }, 1..3);
+    }
+
+    #[test]
+    fn acknowledged_responses_and_deletions_hold_through_kills_and_removals() {
+        check_churn(Churn::FULL, 1..5);
+    }
+
+    #[test]
+    fn a_disk_that_returns_to_an_earlier_state_violates_both_invariants() {
+        let churn = Churn { has_responses: false, reverts_disks: true, ..Churn::FULL };
+        let found = play(Story::Churn(churn), 1, None);
+        let names: std::collections::BTreeSet<_> = found.iter().map(|one| one.invariant).collect();
+        assert_eq!(names, ["erased", "retained"].into(), "{found:?}");
+    }
+
+    /// Even seeds have a bucket.
+    fn check_churn(churn: Churn, seeds: std::ops::Range<u64>) {
+        for seed in seeds {
+            let story = Story::Churn(Churn { has_bucket: seed % 2 == 0, ..churn });
+            assert_eq!(play(story, seed, None), [], "seed {seed}");
+        }
     }
 
     #[test]

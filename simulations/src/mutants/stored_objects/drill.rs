@@ -53,13 +53,13 @@ pub(super) struct Drill {
 }
 
 impl Drill {
-    pub(super) async fn new(world: World) -> StepResult<Self> {
+    pub(super) async fn new(world: World, edges: &[&str]) -> StepResult<Self> {
         let at =
             |name: &str| NodeLocation { name: name.to_owned(), region: name.rsplit('-').take(1).collect() };
         let plan = DeploymentPlan {
             centrals: vec![at(CENTRAL)],
-            edges: EDGES.map(at).into(),
-            later: EDGES.map(str::to_owned).into(),
+            edges: edges.iter().copied().map(at).collect(),
+            later: edges.iter().copied().map(str::to_owned).collect(),
             ..DeploymentPlan::default()
         };
         let mesh = Deployment::planned(&world, &plan).await?;
@@ -107,6 +107,11 @@ impl Drill {
         (self.batches, self.responses) = (Vec::new(), Vec::new());
         self.sleep(1).await;
         Ok(())
+    }
+
+    /// Makes a request to the admin API.
+    pub(super) async fn admin(&self, method: Method, path: &str, body: Value) -> StepResult<Value> {
+        Ok(self.mesh.operator().ask(CENTRAL, method, path, &body).await?)
     }
 
     pub(super) async fn sleep(&self, seconds: u64) {

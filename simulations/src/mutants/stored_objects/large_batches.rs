@@ -124,7 +124,7 @@ fn play(case: BatchCase) -> (ProviderLog, Duration) {
 
 async fn perform(world: World, case: BatchCase) -> StepResult<(ProviderLog, Duration)> {
     let [edge, ..] = EDGES;
-    let mut drill = Drill::new(world).await?;
+    let mut drill = Drill::new(world, &EDGES).await?;
     let log = Arc::<Lock<ProviderLog>>::default();
     let server = drill.world.machine("vendor").start();
     serve(&server, provider(&server, &case, &log));
