@@ -55,6 +55,17 @@ impl EdgeHandle {
         self.credentials.send_replace(Arc::new(credentials));
     }
 
+    /// Permits the erasure of what a tenant's settings exclude, and sweeps its stored responses.
+    pub async fn permit_erasure(&self, tenant: base::TenantId) {
+        let Edge { host, snapshots, responses, .. } = &*self.edge;
+        let granted = BTreeSet::from([tenant.clone()]);
+        snapshots.permits().replace(&[tenant], &granted, snapshots.load().catalog(), host.now());
+        responses.sweep(snapshots);
+        if let Some(bucket) = &responses.bucket {
+            drop(Box::pin(bucket.sweep_tenants()).await);
+        }
+    }
+
     /// The upstreams' credentials that have taken effect.
     pub fn credentials(&self) -> Arc<CredentialSet> {
         self.edge.guardrails.credentials.load_full()

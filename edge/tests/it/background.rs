@@ -92,8 +92,16 @@ async fn a_stream_outlasts_the_connections_to_its_client_and_to_its_provider() {
 async fn a_provider_without_background_mode_gets_a_plain_stream() {
     let stage = start().await;
     let serve = async {
-        answer(&stage, 400, r#"{"error": {"message": "Unknown field: background"}}"#.into()).await;
-        answer(&stage, 200, response("completed")).await
+        loop {
+            let next = stage.next_request().await;
+            if !String::from_utf8_lossy(next.request.body()).contains("background") {
+                let (request, writer) = next.answer(JSON);
+                writer.write(response("completed"));
+                return request;
+            }
+            let (_request, writer) = next.head(400, &[("content-type", JSON)]);
+            writer.write(r#"{"error": {"message": "Unknown field: background"}}"#);
+        }
     };
     let (told, plain) = tokio::join!(stage.send(stage.post("/v1/responses", CREATE)), serve);
     let plain: Value = serde_json::from_slice(plain.body()).unwrap();

@@ -7,7 +7,7 @@ use test_kit::TestResponse;
 
 use crate::caller::Transport;
 use crate::stage::{JSON, PRICE, TwoEdgeSetup, catalog, soon};
-use crate::world::{TestEdge, skip_to_next_sweep};
+use crate::world::TestEdge;
 
 const CREATE: &str = r#"{"model": "m", "input": "hi"}"#;
 
@@ -74,7 +74,7 @@ async fn the_provider_is_told_of_the_responses_of_a_tenant_that_opts_out() {
     std::sync::Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().storage.0).discards_responses =
         true;
     stage.here.install(3, catalog).await;
-    skip_to_next_sweep().await;
+    stage.here.edge.permit_erasure("acme".parse().unwrap()).await;
     let (sent, _body) = stage.next_request().await.answer(JSON);
     assert_eq!((sent.method(), sent.uri().path()), (&Method::DELETE, "/v1/responses/resp_1"));
 }

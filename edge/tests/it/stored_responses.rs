@@ -17,7 +17,7 @@ use wire::responses::{StoreQuery, StoreRecord, StoreRequest};
 use super::caller::{TestClient, Transport};
 use super::server::{Behaviour, MockServer};
 use super::stage::{self, OpenResponse, until};
-use super::world::{TestEdge, skip_to_next_sweep};
+use super::world::TestEdge;
 
 const OTHER: &str = "sk-other";
 
@@ -244,8 +244,9 @@ async fn a_response_stays_within_the_residency_of_its_call() {
         let page = here.edge.metrics.exporter().render(None).unwrap().text;
         page.contains("portolan_store_bytes{kind=\"responses\"} 0\n")
     };
-    skip_to_next_sweep().await;
-    until(async || is_empty().then_some(())).await;
+    assert!(!is_empty());
+    here.edge.permit_erasure("acme".parse().unwrap()).await;
+    assert!(is_empty());
     // Without the restriction, a record that remained would be found again.
     here.install(5, mesh.catalog("")).await;
     assert_eq!(record(&here, &first).await, None);
@@ -284,7 +285,9 @@ async fn responses_survive_a_restart_unless_they_were_deleted_or_damaged() {
     // The first edge still locks its data directory.
     disk.create_dir_all(&data.path().join("after")).await.unwrap();
     disk.rename(&before, &after).await.unwrap();
-    runtime::write_atomic(&*disk, &after.join("0a.record"), "damaged".into()).await.unwrap();
+    runtime::write_atomic(&*disk, &after.join(format!("{:032x}.record", 10)), "damaged".into())
+        .await
+        .unwrap();
     let edge = mesh.edge("here", "", |config| config.data = data.path().join("after")).await;
     assert_eq!(send(&edge.caller(), Method::GET, &path(&deleted)).await.status, 404);
     assert_eq!(files(&after).await, 3, "two responses and a tombstone");
@@ -529,8 +532,11 @@ async fn a_bucket_keeps_the_owners_of_provider_ids_and_no_response_of_a_tenant_t
     assert_eq!(second.caller().with_key(OTHER).chat(again.to_string()).await.status, 200);
 
     second.install(2, mesh.catalog("residency: [there]")).await;
-    skip_to_next_sweep().await;
-    until(async || (responses() == 0).then_some(())).await;
+    until(async || {
+        second.edge.permit_erasure("acme".parse().unwrap()).await;
+        (responses() == 0).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -264,9 +264,7 @@ impl Supervisor {
                 biased;
                 () = self.cancelled.requested() => break self.rewriter.end("cancelled", None),
                 Some(()) = until_suspension(self.suspension.as_deref(), &mut self.log), if may_suspend && self.has_provider_id => {
-                    if let Some((suspension, (id, _response))) = self.suspension.as_ref().zip(self.first.as_ref())
-                        && Box::pin(suspension.suspend(id)).await
-                    {
+                    if Box::pin(self.suspend()).await {
                         return BodyEnd::Aborted;
                     }
                     may_suspend = false;
@@ -278,9 +276,7 @@ impl Supervisor {
                 }
                 next = call.next() => match next {
                     Some(events) => {
-                        if !self.has_provider_id && self.suspension.is_some() {
-                            provider_id = sse::split_events(&events).iter().find_map(|one| background::provider_id(one));
-                        }
+                        provider_id = self.new_provider_id(&events);
                         self.rewriter.push(&events)
                     }
                     None => break self.rewriter.end("failed", Some(TRUNCATED)),
@@ -304,6 +300,27 @@ impl Supervisor {
         };
         // A call that has not ended is cancelled and settled as if its client had left.
         drop(call);
+        self.finish(last, sender).await
+    }
+
+    /// Returns whether the response is left to another process.
+    async fn suspend(&self) -> bool {
+        match self.suspension.as_ref().zip(self.first.as_ref()) {
+            Some((suspension, (id, _response))) => suspension.suspend(id).await,
+            None => false,
+        }
+    }
+
+    /// The provider's id for the response, if `events` are the first to have it.
+    fn new_provider_id(&self, events: &Bytes) -> Option<String> {
+        if self.has_provider_id || self.suspension.is_none() {
+            return None;
+        }
+        sse::split_events(events).iter().find_map(|event| background::provider_id(event))
+    }
+
+    /// Sends the final events, unless another process follows the response now.
+    async fn finish(self, last: Bytes, sender: BodySender) -> BodyEnd {
         if self.suspension.as_ref().is_some_and(|one| one.is_suspended()) {
             return BodyEnd::Aborted;
         }

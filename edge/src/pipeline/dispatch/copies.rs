@@ -75,8 +75,9 @@ impl Dispatcher {
         // The message has no content, so no residency applies.
         let anywhere = Residency::default();
         let destination = Destination::for_cleanup(candidate);
-        let mut route =
-            CallRoute::to_server(node, destination, Operation::Passthrough, &anywhere, Vec::new());
+        // A plan has paths only for an operation that the model offers.
+        let offered = candidate.model.operations.first().copied().unwrap_or(Operation::Chat);
+        let mut route = CallRoute::to_server(node, destination, offered, &anywhere, Vec::new());
         if route.restrict_to(&copy.holder).is_none()
             || (candidate.client_provider.is_some() && credential.is_none())
         {

@@ -4,7 +4,6 @@
 use base::disk::DiskSpace;
 use base::{Code, TenantId};
 
-use super::table::Usage;
 use super::{ResponseStore, Stage};
 use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
 
@@ -29,7 +28,9 @@ pub(crate) enum Demand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoreFull {
     Tenant,
+    TenantRecords,
     Edge,
+    EdgeRecords,
     Bucket,
     DiskFailed,
 }
@@ -44,11 +45,13 @@ pub(super) struct DiskState {
 impl ResponseStore {
     /// Fails unless the place for a tenant's new records has room.
     pub(crate) fn check_room(&self, tenant: &TenantId, demand: Demand) -> Result<(), StoreFull> {
-        match &self.shared {
-            Some(shared) if !shared.has_room(tenant, demand) => Err(StoreFull::Bucket),
-            Some(shared) if shared.bucket.check().is_ok() => Ok(()),
-            _local => self.check_own_room(tenant, demand),
+        if let Some(shared) = &self.shared {
+            shared.check_room(tenant, demand)?;
+            if shared.bucket.check().is_ok() {
+                return Ok(());
+            }
         }
+        self.check_own_room(tenant, demand)
     }
 
     pub(super) fn check_own_room(&self, tenant: &TenantId, demand: Demand) -> Result<(), StoreFull> {
@@ -62,23 +65,29 @@ impl ResponseStore {
         // On a small disk, a tenant still leaves half to the others.
         let capacity = disk.space.map_or(usize::MAX, |space| all.bytes.saturating_add(available(space)));
         let [own_records, all_records] = MAX_RECORDS;
-        if !demand.fits(all, Usage { records: all_records, bytes: self.config.stored_bytes.min(capacity) }) {
-            return Err(StoreFull::Edge);
-        }
-        let share = Usage { records: own_records, bytes: self.config.tenant_bytes.min(capacity / 2) };
-        if demand.fits(own, share) { Ok(()) } else { Err(StoreFull::Tenant) }
+        let share = self.config.tenant_bytes.min(capacity / 2);
+        demand.require(all.records, all_records, 0, StoreFull::EdgeRecords)?;
+        demand.require(all.bytes, self.config.stored_bytes.min(capacity), demand.bytes(), StoreFull::Edge)?;
+        demand.require(own.records, own_records, 0, StoreFull::TenantRecords)?;
+        demand.require(own.bytes, share, demand.bytes(), StoreFull::Tenant)
     }
 }
 
 impl Demand {
-    pub(super) const fn fits(self, used: Usage, limit: Usage) -> bool {
-        match self {
-            Self::Turn(bytes) => {
-                used.records < limit.records && used.bytes.saturating_add(bytes) < limit.bytes
-            }
-            Self::Ids => used.records < limit.records && used.bytes < limit.bytes,
-            Self::Items => used.records < limit.records / 2 && used.bytes < limit.bytes / 2,
-        }
+    pub(super) const fn bytes(self) -> usize {
+        if let Self::Turn(bytes) = self { bytes } else { 0 }
+    }
+
+    /// Fails with `full` unless what is `used` and `added` stays below this demand's part of `limit`.
+    pub(super) fn require(
+        self,
+        used: usize,
+        limit: usize,
+        added: usize,
+        full: StoreFull,
+    ) -> Result<(), StoreFull> {
+        let limit = if self == Self::Items { limit / 2 } else { limit };
+        if used.saturating_add(added) < limit { Ok(()) } else { Err(full) }
     }
 }
 
@@ -96,6 +105,10 @@ impl From<StoreFull> for Rejection {
             StoreFull::Edge => (
                 "This node's store",
                 "raise `stored_bytes` in `[responses]`, free disk space or add a bucket",
+            ),
+            StoreFull::TenantRecords | StoreFull::EdgeRecords => (
+                "This node's index (1 million records of a tenant, 2 million in all)",
+                "add a bucket, or lower `retention_s` in `[responses]`",
             ),
             StoreFull::Bucket => {
                 ("Your tenant's share of the bucket", "raise `response_bytes` in `[bucket]`")

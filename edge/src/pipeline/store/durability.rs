@@ -89,7 +89,10 @@ impl ResponseStore {
             bytes += table::size(record);
             let tenant = record.tenant_id();
             let demand = if record.turn.is_some() { Demand::Turn(bytes) } else { Demand::Ids };
-            let has_room = matches!(self.check_own_room(&tenant, demand), Ok(()) | Err(StoreFull::Tenant));
+            let has_room = matches!(
+                self.check_own_room(&tenant, demand),
+                Ok(()) | Err(StoreFull::Tenant | StoreFull::TenantRecords)
+            );
             if !has_room || !self.config.store {
                 return false;
             }

@@ -14,8 +14,8 @@ use wire::responses::StoreRecord;
 
 use super::records::{BucketRecords, IDS, SavedRecord, TURNS, decode, encode, hash, remove_keys};
 use super::{ListedObject, Precondition, tenants, unavailable};
-use crate::pipeline::store::capacity::Demand;
-use crate::pipeline::store::table::{self, Usage};
+use crate::pipeline::store::capacity::{Demand, StoreFull};
+use crate::pipeline::store::table;
 
 pub(super) const USES: &str = "uses/";
 pub(super) const SIZES: &str = "sizes/";
@@ -75,11 +75,11 @@ impl Retention {
 }
 
 impl BucketRecords {
-    pub(crate) fn has_room(&self, tenant: &TenantId, demand: Demand) -> bool {
+    pub(crate) fn check_room(&self, tenant: &TenantId, demand: Demand) -> Result<(), StoreFull> {
         let [turns, ids] = self.retention.sizes.lock().get(tenant).copied().unwrap_or_default().estimate();
-        let bytes = usize::try_from(if matches!(demand, Demand::Turn(_)) { turns } else { ids });
-        let limit = Usage { records: usize::MAX, bytes: self.bucket.config.response_bytes };
-        demand.fits(Usage { records: 0, bytes: bytes.unwrap_or(usize::MAX) }, limit)
+        let used = usize::try_from(if matches!(demand, Demand::Turn(_)) { turns } else { ids })
+            .unwrap_or(usize::MAX);
+        demand.require(used, self.bucket.config.response_bytes, demand.bytes(), StoreFull::Bucket)
     }
 
     pub(crate) fn record_use(&self, record: &StoreRecord, now: WallMs) {
