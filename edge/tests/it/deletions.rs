@@ -37,6 +37,31 @@ async fn a_deletion_that_the_provider_refuses_deletes_nothing_and_one_that_it_ca
 }
 
 #[tokio::test]
+async fn deletions_that_a_provider_does_not_implement_succeed_and_leave_it_in_service() {
+    let stage = at_provider().await;
+    let ids: Vec<_> = (0..12).map(|number| format!("resp_{number}")).collect();
+    for id in &ids {
+        create(&stage, id, true).await;
+    }
+    let refusing = async {
+        loop {
+            stage.next_request().await.head(501, &[("content-type", JSON)]).1.write("{}");
+        }
+    };
+    let deleting = async {
+        for id in &ids {
+            assert_eq!(send(&stage.here, Method::DELETE, id).await.status, 200, "{id}");
+        }
+    };
+    tokio::select! {
+        biased;
+        () = deleting => {}
+        () = refusing => {}
+    }
+    create(&stage, "resp_last", true).await;
+}
+
+#[tokio::test]
 async fn a_provider_that_has_stored_nothing_gets_no_deletion() {
     let stage = at_provider().await;
     create(&stage, "resp_1", false).await;

@@ -46,6 +46,10 @@ impl UpstreamAttempt<'_> {
         if is_clients {
             return client::blame_client(verdict);
         }
+        // An upstream that cannot cancel or delete a stored response may well serve its model.
+        if self.call.passthrough().is_some() && self.call.key == base::Name::mesh() {
+            return FailureVerdict { health: HealthSignal::Unknown, ..verdict };
+        }
         // The gateway chooses a replica's path and method too, so it cannot serve the model there.
         if meaning.is_none() && matches!(status, 404 | 405) && upstream.basic_check.is_some() {
             return FailureVerdict { health: HealthSignal::ModelMissing, ..verdict };
