@@ -88,7 +88,7 @@ impl TwoEdgeSetup {
         let url = &before.models.get("m").unwrap().replicas[0].url;
         let keys = "[{name: a, credential: secret-a}, {name: b, credential: secret-b}]";
         let mut moved = catalog(&format!(
-            "providers: [{{name: p, dialect: {dialect}, base_url: '{url}', keys: {keys}, direct: [here]}}]\n\
+            "providers: [{{name: p, dialect: {dialect}, base_url: '{url}', keys: {keys}, direct: [here, there]}}]\n\
              models: [{{name: m, provider: p, {model}}}]"
         ));
         moved.budgets.clone_from(&before.budgets);
