@@ -83,7 +83,7 @@ pub fn reverted(
     context: &PlanContext,
 ) -> Result<Catalog, RevertError> {
     let content = |epoch| history.content(current, epoch).ok_or(RevertError::NotRetained(epoch));
-    let next = match scope {
+    let mut next = match scope {
         RollbackScope::Change => {
             let after = content(Epoch(to.0.saturating_add(1)))?;
             without_change(current, &content(to)?, &after, context).map_err(RevertError::Conflict)?
@@ -95,6 +95,13 @@ pub fn reverted(
             next
         }
     };
+    let restored = next.clone();
+    super::inherit_audiences(
+        &mut next,
+        current,
+        |id| restored.object(id) != current.object(id),
+        context.level,
+    );
     Ok(Catalog { epoch: to, ..next })
 }
 

@@ -253,6 +253,24 @@ async fn a_set_warns_that_files_undo_it_and_their_apply_names_the_wider_access()
 }
 
 #[tokio::test]
+async fn the_rollback_of_a_wildcard_gives_its_models_the_restored_audience() {
+    let world = start().await;
+    let mut admin = Caller::new(&world, "admin");
+    for model in [
+        "{name: 'p/*', provider: p, tenants: [acme]}",
+        "{name: 'p/*', provider: p}",
+        "{name: named, provider: p, upstream_model: later}",
+    ] {
+        assert_response(admin.post("/v1/apply", files(&format!("models: [{model}]"))).await, 200, "", model);
+    }
+    let rolled_back = admin.post("/v1/rollback", json!({"object": "model/p/*"})).await;
+    assert_response(rolled_back, 200, "rolled back", "rollback");
+    assert_eq!(admin.get("/v1/catalog/models/named").await["tenants"], json!(["acme"]));
+    drop(admin);
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn at_level_1_a_rollback_that_would_restore_a_replaced_secret_is_refused() {
     let world = TestMesh::upgraded_from_level_1().await;
     drop(world.edge("new", 1, None).await);
