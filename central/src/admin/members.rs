@@ -129,6 +129,11 @@ impl AdminState {
         let member =
             self.consensus.read(|state| state.registry().members.get(&id).map(|node| node.name.clone()));
         self.keep_caller(by, member.as_slice()).await?;
+        if let Some(member) = &member
+            && Box::pin(self.remove_with_objects(member)).await?
+        {
+            return Ok(());
+        }
         Ok(self.consensus.change_members(MemberChange::Remove(id)).await?)
     }
 

@@ -40,7 +40,7 @@ async fn list(State(admin): SharedState) -> ApiResult<Vec<api::PendingRemoval>> 
     for (target, removal) in admin.consensus.read(|state| state.registry().removals.0.clone()) {
         let step = match member_step(&admin.overview.members().await, &removal.nodes) {
             _any if admin.consensus.wall() < removal.drained_at => "moving traffic to other regions",
-            _any if removal.objects.is_some() => "moving stored objects to other regions",
+            _any if removal.objects.is_some() => "moving stored objects to other edges",
             MemberStep::Blocked => "waiting until a majority of the other members runs",
             MemberStep::Promote(_) | MemberStep::Transfer(_) | MemberStep::Remove(_) => "leaving central",
             MemberStep::Done if removal.running_edges.is_empty() => "revoking certificates",

@@ -1,7 +1,7 @@
-//! The step of a region's removal in which its edges hand their stored objects to other regions.
+//! The step of a removal in which its edges hand their stored objects to others.
 //!
-//! All edges first drain and empty their disks, so that none writes to the bucket any longer. They then empty it one after
-//! the other, because two that moved the same batch would run it twice.
+//! All edges first drain and empty their disks, so that none writes to the bucket any longer. If their region goes, they then
+//! empty it one after the other, because two that moved the same batch would run it twice.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +16,17 @@ use wire::exchange::EDGE_QUERY;
 use super::{QUERY_TIMEOUT, STOP_TIMEOUT};
 use crate::status::StatusCollector;
 
-/// The edges among `nodes` that have run and not deregistered, each with its address unless it has stopped or expired.
+/// The edges among `nodes` that have run, and are neither deregistered nor revoked. Each has its address, unless it has
+/// stopped or expired.
 pub(crate) fn holders(state: &ReplicatedState, nodes: &NodeSet) -> BTreeMap<Name, Option<NodeAddr>> {
     let listed = state.nodes();
     let address =
         |name: &Name| listed.iter().find(|node| node.role == Role::Edge && node.name == *name).cloned();
-    let edges =
-        nodes.iter().filter(|(role, name)| *role == Role::Edge && state.registry().edges.contains_key(name));
+    let edges = nodes.iter().filter(|(role, name)| {
+        *role == Role::Edge
+            && state.registry().edges.contains_key(name)
+            && state.identities().revocation(*role, name).is_none()
+    });
     edges.map(|(_role, name)| (name.clone(), address(name))).collect()
 }
 
@@ -50,7 +54,7 @@ pub(super) async fn advance(mesh: &StatusCollector, target: &str, removal: &Remo
     if join_all(on_disks).await.contains(&false) {
         return;
     }
-    for edge in edges.values() {
+    for edge in edges.values().filter(|_edge| removal.region.is_some()) {
         if !empty(mesh, removal, edge.as_ref(), ObjectPlace::Bucket).await {
             return;
         }

@@ -53,8 +53,9 @@ pub enum ObjectPlace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holding {
     pub tenant: TenantName,
-    /// `None` if the configuration lacks the tenant, so that its residency is unknown.
-    pub regions: Option<Residency>,
+    /// Whether the configuration lacks the tenant. Its residency is then unknown, and `regions` allows none.
+    pub is_missing: bool,
+    pub regions: Residency,
     /// The bytes that its files and batches count.
     pub file_bytes: u64,
 }

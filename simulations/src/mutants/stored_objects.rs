@@ -16,6 +16,7 @@ mod large_batches;
 mod removal;
 
 use base::mutant::Mutant;
+use futures_util::future::LocalBoxFuture;
 use http::Method;
 use serde_json::json;
 use test_kit::bucket::Vendor;
@@ -93,25 +94,26 @@ fn play(story: Story, seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
 async fn perform(world: World, story: Story) -> StepResult<Vec<Violation>> {
     let removes = matches!(story, Story::Churn(_) | Story::Removal { .. } | Story::Obstacles);
     let mut drill = Drill::new(world, if removes { &removal::EDGES } else { &EDGES }).await?;
-    let ended = match story {
-        Story::Churn(churn) => Box::pin(churn::play(&mut drill, churn)).await,
-        Story::Removal { has_bucket } => Box::pin(removal::play(&mut drill, has_bucket)).await,
-        Story::Obstacles => Box::pin(removal::obstacles(&mut drill)).await,
-        Story::Handover => Box::pin(handover(&mut drill)).await,
-        Story::LostEdges(vendor) => Box::pin(lost_edges(&mut drill, vendor)).await,
-        Story::Outage => Box::pin(outage(&mut drill)).await,
-        Story::Migration => Box::pin(migration(&mut drill)).await,
-        Story::Erasure => Box::pin(erasure(&mut drill)).await,
-        Story::Background => Box::pin(background::play(&mut drill)).await,
-        Story::Restart => Box::pin(background::restart(&mut drill)).await,
-        Story::EarlyStop => Box::pin(background::stop_early(&mut drill)).await,
-        Story::Crash(tables) => Box::pin(background::crash(&mut drill, tables)).await,
-        Story::PowerLoss => Box::pin(durability::power_loss(&mut drill)).await,
-        Story::FullReceiver => Box::pin(durability::full_receiver(&mut drill)).await,
-        Story::Damage => Box::pin(damage(&mut drill)).await,
-        Story::LostResults => Box::pin(lost_results(&mut drill)).await,
-        Story::Retention => Box::pin(retention(&mut drill)).await,
+    let steps: LocalBoxFuture<'_, StepResult> = match story {
+        Story::Churn(churn) => Box::pin(churn::play(&mut drill, churn)),
+        Story::Removal { has_bucket } => Box::pin(removal::play(&mut drill, has_bucket)),
+        Story::Obstacles => Box::pin(removal::obstacles(&mut drill)),
+        Story::Handover => Box::pin(handover(&mut drill)),
+        Story::LostEdges(vendor) => Box::pin(lost_edges(&mut drill, vendor)),
+        Story::Outage => Box::pin(outage(&mut drill)),
+        Story::Migration => Box::pin(migration(&mut drill)),
+        Story::Erasure => Box::pin(erasure(&mut drill)),
+        Story::Background => Box::pin(background::play(&mut drill)),
+        Story::Restart => Box::pin(background::restart(&mut drill)),
+        Story::EarlyStop => Box::pin(background::stop_early(&mut drill)),
+        Story::Crash(tables) => Box::pin(background::crash(&mut drill, tables)),
+        Story::PowerLoss => Box::pin(durability::power_loss(&mut drill)),
+        Story::FullReceiver => Box::pin(durability::full_receiver(&mut drill)),
+        Story::Damage => Box::pin(damage(&mut drill)),
+        Story::LostResults => Box::pin(lost_results(&mut drill)),
+        Story::Retention => Box::pin(retention(&mut drill)),
     };
+    let ended = steps.await;
     if let Err(error) = ended {
         drill.require("retained", false, format!("{story:?} ended early: {}", chain(&*error)));
     }

@@ -37,7 +37,8 @@ pub(super) async fn obstacles(drill: &mut Drill) -> StepResult {
     drill.start(&[stays], small).await?;
     drill.start(&[first, second], "").await?;
     let mut files = Vec::new();
-    for _file in 0..2 {
+    // Transfers that run at once can exceed a limit together.
+    for _file in 0..12 {
         files.push(format!("/v1/files/{}", text(&drill.upload(first, "kept").await?, "/id")));
     }
     require_refusal(drill, "raise their `files.stored_bytes`").await;
@@ -51,7 +52,7 @@ pub(super) async fn obstacles(drill: &mut Drill) -> StepResult {
     drill.start(&[stays], small).await?;
     drill.sleep(60).await;
     let pending = drill.admin(Method::GET, REMOVALS, Value::Null).await?;
-    let is_held = text(&pending, "/0/obstacle").contains("no edge takes 1 stored objects");
+    let is_held = text(&pending, "/0/obstacle").contains("no edge takes");
     drill.require("retained", is_held && drill.mesh.ended().is_empty(), pending.to_string());
     for path in &files {
         drill.expect("retained", stays, (Method::GET, path), 200).await?;
@@ -60,7 +61,11 @@ pub(super) async fn obstacles(drill: &mut Drill) -> StepResult {
     wait_for_removal(drill).await?;
     let listed: Value = serde_json::from_slice(drill.send(stays, Method::GET, "/v1/files").await?.body())?;
     let count = listed.get("data").and_then(Value::as_array).map(Vec::len);
-    drill.require("retained", count == Some(1), listed.to_string());
+    drill.require(
+        "retained",
+        count.is_some_and(|count| (1..files.len()).contains(&count)),
+        listed.to_string(),
+    );
     Ok(())
 }
 

@@ -148,7 +148,12 @@ pub(crate) async fn holdings(objects: &Arc<StoredObjects>, place: ObjectPlace) -
     let all = std::mem::take(&mut *all.lock());
     Ok(all
         .into_iter()
-        .map(|((tenant, regions), file_bytes)| Holding { tenant, regions, file_bytes })
+        .map(|((tenant, regions), file_bytes)| Holding {
+            tenant,
+            is_missing: regions.is_none(),
+            regions: regions.unwrap_or_else(|| Residency::from_iter([])),
+            file_bytes,
+        })
         .collect())
 }
 
