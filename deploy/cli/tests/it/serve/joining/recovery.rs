@@ -1,4 +1,4 @@
-//! Tests of `portolan recover` and `portolan nodes replace`, and of restoring the mesh that they leave.
+//! Tests of `portolan recover` and the removal of machines, and of restoring the mesh that they leave.
 
 use super::*;
 
@@ -36,4 +36,34 @@ fn a_learner_takes_over_from_the_only_voter_and_its_backup_can_be_restored() {
     let gateway = start(&site, "--data new --listen 127.0.0.1:0 --log error");
     site.json("leases lost us-1-edge --reason gone --json --mesh new");
     until(|| chat(&gateway.url, KEY, "hi").0 == 200);
+}
+
+#[test]
+fn the_removal_of_a_running_member_moves_its_objects_or_says_why_it_cannot() {
+    let site = Site::new();
+    site.configure(&[("first", KEY)]);
+    let first = site.serve("--region eu --advertise 127.0.0.1:0");
+    let mut member = start(&site, &format!("--data us --join {} {LOCAL}", invite(&site, "us")));
+    let part = "--b\r\ncontent-disposition: form-data; name=";
+    let form = format!("{part}purpose\r\n\r\nbatch\r\n{part}file; filename=f\r\n\r\nkept\r\n--b--\r\n");
+    let headers = "content-type: multipart/form-data; boundary=b\r\n";
+    let uploaded = exchange(&member.url, "POST /v1/files", KEY, headers, &form);
+    let file: Value = serde_json::from_str(uploaded.split_once("\r\n\r\n").unwrap().1).unwrap();
+    let read = format!("GET /v1/files/{}/content", file["id"].as_str().unwrap());
+    let id = &site.json("nodes members list --json --mesh data")["members"][1]["id"];
+    let remove = format!("nodes members remove {id} --yes --json --mesh data");
+
+    let set_residency = |value: &str| {
+        let changed = site.json(&format!("tenants edit t residency={value} --json --mesh data"));
+        until(|| {
+            let status = site.json("status --json --mesh data");
+            status["edges"].as_array().unwrap().iter().all(|edge| edge["epoch"] == changed["epoch"])
+        });
+    };
+    set_residency("[us]");
+    refuses(&site, &remove, 5, "no other edge in us");
+    set_residency("null");
+    site.json(&remove);
+    member.process.wait().unwrap();
+    assert!(exchange(&first.url, &read, KEY, "", "").contains("kept"));
 }
