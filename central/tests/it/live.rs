@@ -90,6 +90,7 @@ async fn an_edges_report_reaches_viewers_and_a_stream_ends_with_the_node() {
 async fn a_stream_ends_when_its_viewer_loses_the_role() {
     let world = TestMesh::start().await;
     apply(&world, FILE).await;
+    apply(&world, "role_bindings: [{name: ann, role: viewer, certificates: [ann]}]").await;
     let mut events = Events::open(&world, "ann", "/v1/live/events").await;
     assert!(events.next().await.is_some());
     apply(&world, "role_bindings: [{name: ann, role: member, tenant: acme, certificates: [ann]}]").await;

@@ -21,7 +21,7 @@ tenants: [{name: a, allowed_ips: [10.0.0.0/8]}, {name: b}]
 apps: [{tenant: a, name: web}, {tenant: a, name: idle}]
 keys: [{name: k, tenant: a, app: web, models: [m, old], secret: sk-0123456789abcdefghij}]
 issuers: [{name: corp, url: 'https://idp.example', audiences: [g], clients: [{name: all, tenant: a, app: web}]}]
-role_bindings: [{name: ci, role: admin, tokens: [one, two]}, {name: own, certificates: [op], role: admin}]
+role_bindings: [{name: ci, role: admin, tokens: [one, two]}, {name: own, certificates: [op], role: admin}, {name: viewers, role: viewer, certificates: [left, stays]}]
 ";
 
 /// The export after the revocations of `text`, which must be valid and leave nothing to revoke.
@@ -32,7 +32,7 @@ fn revoked(text: &str) -> Value {
             current: &IndexedCatalog::default().successor(catalog.clone()),
             previous: &before.objects().map(|object| object.id().to_string()).collect(),
             machines: &BTreeSet::new(),
-            author: &Principal::Certificate("op".parse().unwrap()),
+            author: &Principal::BoundCertificate(base::Only("op".parse().unwrap())),
             level: wire::LEVEL,
             now: WallMs::from_millis(1),
         };
@@ -75,6 +75,7 @@ fn a_dropped_object_is_blocked_and_an_invalid_field_hides_no_revocation() {
         (", {tenant: a, name: idle}", "", "/apps/0/allowed_ips", json!(["0.0.0.0/32"])),
         ("issuers:", "#", "/issuers/0/clients/0", Value::Null),
         ("name: k,", "name: k, revoked: true, limits: {streams: 0},", "/keys/0/revoked", json!(true)),
+        ("[left, stays]", "[stays]", "/role_bindings/2/certificates", json!(["stays"])),
     ] {
         assert_eq!(
             revoked(&FILE.replacen(old, new, 1)).pointer(field).unwrap_or(&Value::Null),

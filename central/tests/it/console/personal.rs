@@ -180,11 +180,9 @@ async fn a_sign_in_renews_keys_only_while_the_person_belongs() {
             .unwrap()
     };
     let first = lapses().await;
-    team.lead(TERMS, json!({"groups": ["others"], "lifetime_s": 9_000_000}), 200).await;
-    session(&team.world, "lead").await.unwrap();
-    assert_eq!(lapses().await, first);
-    team.lead(MINT, json!({}), 404).await;
-    team.lead(TERMS, json!({"claims": {"sub": ["lead"]}}), 200).await;
+    // The last sign-in cannot prove a claim that was not listed then.
+    team.lead(TERMS, json!({"claims": {"sub": ["lead"]}, "lifetime_s": 9_000_000}), 200).await;
+    assert_eq!(lapses().await, 0);
     session(&team.world, "lead").await.unwrap();
     assert!(lapses().await > first + 6_000_000_000);
 
@@ -194,6 +192,15 @@ async fn a_sign_in_renews_keys_only_while_the_person_belongs() {
     assert!((first - 2_591_940_000..first - 2_591_000_000).contains(&shortened));
     team.operator("/v1/rollback", json!({"change": epoch, "restore_access": true})).await;
     assert_eq!(lapses().await, shortened);
+
+    team.lead(TERMS, json!({"groups": ["others"]}), 200).await;
+    session(&team.world, "lead").await.unwrap();
+    team.lead(MINT, json!({}), 404).await;
+    let person = &team.lead("GET /v1/tenants/acme/people", Value::Null, 200).await["items"][0];
+    assert_eq!(
+        [&person["left"], &person["active_keys"], &person["lapses"]],
+        [&json!(true), &json!(0), &Value::Null]
+    );
     team.world.stop().await;
 }
 

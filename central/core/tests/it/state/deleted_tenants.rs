@@ -218,6 +218,12 @@ fn the_record_of_a_reused_name_keeps_its_bytes() {
 fn started(level: u16) -> Log {
     let mut log = Log::new();
     log.apply(Command::RaiseLevel { to: level });
+    if base::Feature::CredentialSources.exists_at(level) {
+        let admit =
+            central_core::access::sources::SourceCommand::Admit("ops".parse().unwrap(), WallMs::default());
+        let admit = central_core::identities::IdentityCommand::Source(Only(Box::new(admit)));
+        log.apply(Command::Identity(Only(admit)));
+    }
     apply(&mut log, WITH);
     for (number, name, tenant) in [(1, "own", Some("acme")), (2, "bound", None), (3, "other", Some("other"))]
     {

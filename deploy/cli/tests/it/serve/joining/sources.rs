@@ -54,27 +54,29 @@ const ENDS: &[(Source, &[&str], &[Kind])] = &[
     ),
     (Source::User, &["people disable --tenant NAME"], &[PersonalKey]),
     (Source::Machine, &["kill", "nodes replace NAME-1 --yes"], ALL),
-    (Source::Machine, &["kill", "regions remove NAME --yes"], ALL),
+    (Source::Machine, &["kill", "regions remove NAME --force --yes"], ALL),
     (Source::Machine, &["remove the member"], ALL),
     (Source::Machine, &["nodes revoke NAME-1-edge --yes"], ALL),
     (Source::Machine, &["stop", "nodes delete NAME-1-edge --yes"], ALL),
 ];
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn each_credential_ends_with_its_source_and_no_other_does() {
     let mut mesh = Mesh::start();
     let mut unrelated = mesh.credentials(Source::Operator, "other", false);
     unrelated.extend(mesh.credentials(Source::User, "others", false));
     for (row, (source, steps, ended)) in ENDS.iter().enumerate() {
         let name = format!("row{row}");
-        println!("{name}: {steps:?}");
         let own = mesh.credentials(*source, &name, steps.contains(&"expire"));
         for step in *steps {
             mesh.step(&step.replace("NAME", &name), &name);
         }
         for (kind, secret) in own.iter().filter(|(kind, _secret)| ended.contains(kind)) {
-            println!("  {kind:?} ends");
-            until(|| mesh.works(*kind, secret).iter().all(|works| !works));
+            let end = Instant::now() + Duration::from_secs(60);
+            while mesh.works(*kind, secret).contains(&true) {
+                assert!(Instant::now() < end, "{kind:?} outlasts {steps:?}");
+            }
         }
         for (kind, secret) in own.iter().filter(|(kind, _secret)| !ended.contains(kind)).chain(&unrelated) {
             assert!(
@@ -266,7 +268,7 @@ impl Mesh {
             Source::Token => {
                 let line = format!(
                     "auth tokens create {name} --role admin --expires-in {}",
-                    if expires { "10s" } else { "1d" }
+                    if expires { "15s" } else { "1d" }
                 );
                 Caller::Bearer(self.json_as(&parent(), &line)["secret"].as_str().unwrap().to_owned())
             }
