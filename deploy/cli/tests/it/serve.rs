@@ -196,7 +196,7 @@ fn a_key_that_was_deleted_from_the_file_does_not_outlive_a_restore_into_a_new_di
     let restored = site.run("restore saved --data data --json");
     assert!(serde_json::from_slice::<Value>(&restored.stdout).unwrap().is_object());
     assert!(
-        restored.status.success() && stderr(&restored).contains("is refused until a role binding"),
+        restored.status.success() && stderr(&restored).contains("so apply your role bindings"),
         "{restored:?}"
     );
     site.configure(&[("first", KEY)]);
