@@ -54,6 +54,7 @@ impl Font {
             }
         } else {
             font.read_encoding(source, of)?;
+            font.set_standard_widths(name(b"BaseFont"));
             let number = |item: &Object| resolve(document, item).as_float().ok();
             let scale = array(document, of, b"FontMatrix").first().and_then(number).unwrap_or(0.001);
             let first = of.get_deref(b"FirstChar", document).ok().and_then(integer).unwrap_or_default();
@@ -81,7 +82,7 @@ impl Font {
         String::from_utf16(&units).ok().filter(|text| !text.contains(is_unknown))
     }
 
-    /// `None` if the file does not state it, as for the standard fonts.
+    /// `None` if it is neither stated nor standard.
     pub(super) fn width(&self, code: u32) -> Option<f32> {
         self.widths.get(code).map(|(_offset, width)| *width).or(self.default_width)
     }
@@ -124,6 +125,18 @@ impl Font {
             code = integer(item).unwrap_or_else(|| code.saturating_add(1));
         }
         Ok(())
+    }
+
+    /// A file need not state these. They are known here for the codes that stand for themselves in ASCII.
+    fn set_standard_widths(&mut self, name: &[u8]) {
+        let mut rows = include_str!("standard_widths.txt").lines().filter_map(|row| row.split_once(' '));
+        let row = rows.find(|(names, _widths)| names.split(',').any(|one| one.as_bytes() == name));
+        for (code, width) in (32_u16..).zip(row.into_iter().flat_map(|(_names, widths)| widths.split(' '))) {
+            let number = u32::from(code);
+            if self.texts.get(number).is_some_and(|(_offset, units)| *units == [code]) {
+                self.widths.0.extend(width.parse().map(|width: f32| (number, (number, width / 1_000.0))));
+            }
+        }
     }
 
     fn set(&mut self, code: u32, text: &str) {

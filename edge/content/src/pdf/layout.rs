@@ -216,34 +216,41 @@ impl<'a> Layout<'a> {
 
     fn show(&mut self, state: &State, bytes: &[u8]) -> Result<()> {
         self.separate(state);
-        for glyph in bytes.chunks(if state.font.is_wide { 2 } else { 1 }) {
+        // Such spacing stands either for a space or for emphasis.
+        let is_spaced = state.char_spacing / state.size > WORD_GAP;
+        let mut distance = -state.char_spacing;
+        for (index, glyph) in bytes.chunks(if state.font.is_wide { 2 } else { 1 }).enumerate() {
+            self.text.extend((is_spaced && index > 0).then_some(DOUBT));
             let code = font::code(glyph);
-            match state.font.text(code).or_else(|| self.substitute.as_mut().map(std::mem::take)) {
-                Some(text) => {
-                    self.source.spend(text.len())?;
-                    self.unknown.clear();
-                    text.chars().for_each(|c| push_plain(&mut self.text, c));
-                }
-                None => {
-                    self.is_complete = false;
-                    self.unknown.insert(code);
-                    self.text.push(' ');
-                }
-            }
-            if self.unknown.len() >= UNKNOWN_WORD_GLYPHS {
-                return Err(UNDECODABLE);
-            }
-            // Such spacing stands either for a space or for emphasis.
-            if state.char_spacing / state.size > WORD_GAP {
-                self.text.push(DOUBT);
-            }
+            self.write(state.font.text(code), code)?;
             let width = state.font.width(code);
             self.guesses += f32::from(width.is_none());
-            let spacing = state.char_spacing + if glyph == b" " { state.word_spacing } else { 0.0 };
-            self.advance(width.unwrap_or(GUESSED_WIDTH).mul_add(state.size, spacing) * state.stretch);
+            distance = width.unwrap_or(GUESSED_WIDTH).mul_add(state.size, distance);
+            distance += state.char_spacing + if glyph == b" " { state.word_spacing } else { 0.0 };
         }
+        self.advance(distance * state.stretch);
         let [.., x, y] = product(self.position, state.transform);
         self.end = Some((x, y));
+        self.advance(state.char_spacing * state.stretch);
+        Ok(())
+    }
+
+    /// Adds the text of a glyph, if that is known.
+    fn write(&mut self, text: Option<String>, code: u32) -> Result<()> {
+        let Some(text) = text.or_else(|| self.substitute.as_mut().map(std::mem::take)) else {
+            self.is_complete = false;
+            self.unknown.insert(code);
+            self.text.push(' ');
+            return if self.unknown.len() < UNKNOWN_WORD_GLYPHS { Ok(()) } else { Err(UNDECODABLE) };
+        };
+        // The content's bytes have paid for single characters.
+        if text.len() > 1 {
+            self.source.spend(text.len())?;
+        }
+        if !self.unknown.is_empty() {
+            self.unknown.clear();
+        }
+        text.chars().for_each(|c| push_plain(&mut self.text, c));
         Ok(())
     }
 
@@ -258,7 +265,7 @@ impl<'a> Layout<'a> {
         let is_same_line = aside < LINE_STEP && along > -LINE_STEP - error;
         let separator = match is_same_line {
             true if along <= WORD_GAP - error => return,
-            true if along <= WORD_GAP + error => DOUBT,
+            true if along <= WORD_GAP + error + (state.char_spacing / state.size).max(0.0) => DOUBT,
             true if along <= COLUMN_GAP => ' ',
             false if self.text.ends_with('-') => {
                 self.text.pop();

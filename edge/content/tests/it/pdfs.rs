@@ -39,11 +39,12 @@ fn positions_decide_where_a_word_ends() {
     let even = format!("{HELVETICA}/FirstChar 97/Widths[{}]", "500 ".repeat(26));
     for (font, shown, word) in [
         (HELVETICA, "[(a)-300(blue)20(bi)-15(rd)-300(c)] TJ", "bluebird"),
-        (HELVETICA, "(a blue) Tj ET BT /F 10 Tf 27.2 0 Td (bird c) Tj", "bluebird"),
+        ("/Subtype/Type1", "(a blue) Tj ET BT /F 10 Tf 27.2 0 Td (bird c) Tj", "bluebird"),
+        (HELVETICA, "3 Tc (ab) Tj 0 Tc 14.1 0 Td (luebird) Tj", "bluebird"),
         (HELVETICA, "(a) Tj 8 0 Td (bluebird) Tj", "bluebird"),
         (HELVETICA, "12 TL (a blue-) Tj (bird) '", "bluebird"),
         (HELVETICA, "12 TL (T-) Tj (123) '", "T-123"),
-        (HELVETICA, "3 Tc (bluebird) Tj", "bluebird"),
+        (HELVETICA, "3 Tc [(blue)9(bird)] TJ", "bluebird"),
         (&even, "(a) Tj 8 0 Td (blue) Tj 20 0 Td (bird) Tj 23 0 Td (c) Tj", "bluebird"),
         ("/Subtype/Type1/Encoding<</Differences[1/f_f/uni0069/g7]>>", "(o\\001\\002ce \\003) Tj", "office"),
     ] {

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::{CHAT, GuardedEdge, RULES, assert_blocked, reply};
+use crate::stage::PRICE;
 
 /// It says "Project bluebird", and has an address.
 const PDF: &[u8] = include_bytes!("../../../content/tests/pdf/fpdf2.pdf");
@@ -12,9 +13,10 @@ const PDF: &[u8] = include_bytes!("../../../content/tests/pdf/fpdf2.pdf");
 #[tokio::test]
 async fn a_pdf_passes_in_each_turn_until_a_rule_matches_its_text() {
     let blocking = |word: &str| format!("rules: [{{name: word, words: [{word}], action: block}}]");
-    let setup = GuardedEdge::guarding(&blocking("zebra")).await;
+    let setup = guarding(&blocking("zebra")).await;
     for _turn in 0..2 {
         let response = setup.post(CHAT, &attaching(PDF)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
         assert_eq!(setup.record(&response).await["guardrails"][0]["result"], "passed");
         assert_eq!(setup.sent()["messages"], attaching(PDF)["messages"]);
     }
@@ -37,12 +39,22 @@ async fn a_pdf_passes_in_each_turn_until_a_rule_matches_its_text() {
 #[tokio::test]
 async fn an_external_guard_gets_the_text_and_cannot_change_it() {
     let guard = "stages: [request], external: {api: litellm, url: 'GUARD', timeout_ms: 30000}";
-    let setup = GuardedEdge::guarding(&format!("recheck_history: true, {guard}")).await;
+    let setup = guarding(&format!("recheck_history: true, {guard}")).await;
     assert_eq!(setup.post(CHAT, &attaching(PDF)).await.status, 200);
     assert!(setup.guard.requests()[0]["texts"][0].as_str().unwrap().starts_with("Project bluebird"));
     setup.guard.does(reply(&json!({"action": "GUARDRAIL_INTERVENED", "texts": ["masked"]})));
     assert_blocked(&setup.post(CHAT, &attaching(PDF)).await);
     assert_eq!(setup.model.requests().len(), 1);
+}
+
+/// A strict budget admits a file only for a model with a `context`.
+async fn guarding(fields: &str) -> GuardedEdge {
+    let setup = GuardedEdge::guarding(fields).await;
+    let replicas = "replicas: [{name: a, region: here, url: 'MODEL'}]";
+    setup
+        .apply(&format!("models: [{{name: m, context: 100000, output_cap: 64, {PRICE}, {replicas}}}]"))
+        .await;
+    setup
 }
 
 fn attaching(file: &[u8]) -> Value {
