@@ -104,7 +104,11 @@ async fn check(dialect: &str, paths: [&str; 2], request: &Value, answers: [Value
         };
         body.write(text.clone());
         drop(body);
-        assert_eq!(serde_json::from_slice::<Value>(sent.body()).unwrap(), request);
+        let sent: Value = serde_json::from_slice(sent.body()).unwrap();
+        if dialect != "gemini" {
+            request["cache_salt"] = sent["cache_salt"].as_str().unwrap().into();
+        }
+        assert_eq!(sent, request);
         assert_eq!(asking.await.text(), text);
         let receipt = stage.receipt(case + 1).await;
         assert_eq!(
