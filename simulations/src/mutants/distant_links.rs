@@ -243,7 +243,10 @@ impl Drill {
         let back = self.crossed().1 - before.1;
         let (calls, is_identical) = {
             let received = self.received.lock();
-            (received.len(), received.iter().all(|got| *got == body) && *response.body() == answer())
+            (
+                received.len(),
+                received.iter().all(|got| without_salt(got) == body) && *response.body() == answer(),
+            )
         };
         let invariant = match cost {
             _any if calls != 1 || !is_identical => Some("identical"),
@@ -295,6 +298,13 @@ async fn send_wrong_chunk(host: Host, to: std::net::SocketAddr, role: Role, body
     } else {
         Err(format!("no chunk was kept: {ack:?}").into())
     }
+}
+
+/// A body without the `cache_salt` that the serving node appends.
+fn without_salt(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    text.rsplit_once(r#","cache_salt":"#)
+        .map_or_else(|| text.to_string(), |(fields, _salt)| format!("{fields}}}"))
 }
 
 /// A valid block with one changed byte in its first chunk, and that chunk's former id.

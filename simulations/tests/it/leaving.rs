@@ -197,7 +197,7 @@ fn catalog() -> String {
     ]) {
         for act in ["silent", "talks", "floods"] {
             yaml.push_str(&format!(
-                "- {{name: {path}-{act}, upstream_model: {act}, price: {{input: 1, output: 2}}, context: 8192, output_cap: 64, {served}}}\n"
+                "- {{name: {path}-{act}, upstream_model: {act}, price: {{input: 1, output: 2}}, context: 8192, output_cap: 64, serving: {{cache_salt: false}}, {served}}}\n"
             ));
         }
     }

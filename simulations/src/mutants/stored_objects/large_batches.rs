@@ -132,7 +132,7 @@ async fn perform(world: World, case: BatchCase) -> StepResult<(ProviderLog, Dura
     let catalog = json!({
         "tenants": [{"name": "acme", "limits": case.tenant_limits}],
         "providers": [{"name": "vendor", "base_url": "http://vendor:80", "credential": "secret", "flex_batches": case.flex_batches}],
-        "models": [{"name": "hosted", "provider": "vendor", "price": price, "output_cap": 100}],
+        "models": [{"name": "hosted", "provider": "vendor", "price": price, "output_cap": 100, "serving": {"cache_salt": false}}],
         "budgets": [{"name": "all", "tenant": "acme", "unit": "usd", "limit": 1, "window": "month"}],
     });
     drill.mesh.apply(CENTRAL, &catalog.to_string()).await?;
