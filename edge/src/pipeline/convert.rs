@@ -552,10 +552,9 @@ pub(crate) fn outbound(
             .restoring(names, is_verbatim)
     });
     let principal = caller.principal();
-    let generation = Some(principal.tenant_id.generation).filter(|generation| *generation > 0);
-    headers.extend(
-        generation.map(|number| (egress::call::engine::TENANT_GENERATION.into(), number.to_string().into())),
-    );
+    if let generation @ 1.. = principal.tenant_id.generation {
+        headers.push((egress::call::engine::TENANT_GENERATION.into(), generation.to_string().into()));
+    }
     let batching = model.policy.inference.batching;
     let line = arrival.origin.batch();
     let head = CallHead {

@@ -99,7 +99,7 @@ pub fn post(path: &str, key: &str, body: impl Into<Bytes>) -> Request<Full<Bytes
 /// A GET with a bearer key; an empty key sends none.
 #[must_use]
 pub fn get(path: &str, key: &str) -> Request<Full<Bytes>> {
-    let mut request = Request::get(path).header("host", "mesh");
+    let mut request = Request::get(path).header("host", "localhost");
     if !key.is_empty() {
         request = request.header("authorization", format!("Bearer {key}"));
     }

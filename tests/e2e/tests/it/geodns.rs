@@ -180,6 +180,6 @@ async fn shows(mesh: &Mesh, line: &str) {
 async fn get(mesh: &Mesh, region: &str, what: &str) -> runtime::ByteStream {
     let port = mesh.plain(region).rsplit(':').next().unwrap().parse().unwrap();
     let mut stream = Host::real().connect("127.0.0.1", port).await.unwrap();
-    stream.write_all(format!("GET {what}\r\nhost: edge\r\n\r\n").as_bytes()).await.unwrap();
+    stream.write_all(format!("GET {what}\r\nhost: localhost\r\n\r\n").as_bytes()).await.unwrap();
     stream
 }
