@@ -16,7 +16,10 @@ fn a_learner_takes_over_from_the_only_voter_and_its_backup_can_be_restored() {
 
     drop(first);
     refuses(&site, "recover --json --mesh us", 2, "nothing was changed");
-    assert_eq!(site.json("recover --yes --keep-credentials --json --mesh us")["lost"].as_array().unwrap().len(), 2);
+    assert_eq!(
+        site.json("recover --yes --keep-credentials --json --mesh us")["lost"].as_array().unwrap().len(),
+        2
+    );
     assert_eq!(chat(&survivor.url, KEY, "hi").0, 200);
     until(|| site.json("ledger check --json --mesh us")["rows"][0]["receipts"] == 2 * CALL_COST);
     assert_eq!(site.json("nodes replace serve-edge --json --mesh us")["region"], "eu");
