@@ -297,10 +297,14 @@ impl Deployment {
         }
     }
 
-    /// Starts an edge with further `tables` in its file, which top-level keys may precede.
+    /// Starts an edge with further `tables` in its file.
     pub fn start_edge_with(&self, name: &str, tables: &str) {
+        self.start_edge_with_keys(name, ("", tables));
+    }
+
+    /// Starts an edge with further top-level `keys` and `tables` in its file.
+    pub fn start_edge_with_keys(&self, name: &str, (keys, tables): (&str, &str)) {
         if let Some(DeployedNode { machine, kind: DeployedKind::Edge(text) }) = self.nodes.get(name) {
-            let (keys, tables) = tables.split_at(tables.find('[').unwrap_or(tables.len()));
             let kind = DeployedKind::Edge(format!("{keys}{text}{tables}"));
             self.start_node(name, &DeployedNode { machine: machine.clone(), kind });
         }

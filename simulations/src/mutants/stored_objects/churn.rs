@@ -79,11 +79,12 @@ pub(super) async fn play(drill: &mut Drill, churn: Churn) -> StepResult {
     Ok(())
 }
 
-fn settings(edge: &str, churn: Churn) -> &'static str {
+/// The top-level keys and the tables of an edge.
+fn settings(edge: &str, churn: Churn) -> (&'static str, &'static str) {
     match edge.rsplit('-').next() {
-        Some("us") if churn.has_bucket => BUCKET,
-        Some("ap") => "deregister = true\n",
-        _plain => "",
+        Some("us") if churn.has_bucket => ("", BUCKET),
+        Some("ap") => ("deregister = true\n", ""),
+        _plain => ("", ""),
     }
 }
 
@@ -145,7 +146,7 @@ impl Run<'_> {
         if node == CENTRAL {
             self.drill.mesh.start(node);
         } else {
-            self.drill.mesh.start_edge_with(node, settings(node, self.churn));
+            self.drill.mesh.start_edge_with_keys(node, settings(node, self.churn));
         }
         Ok(())
     }

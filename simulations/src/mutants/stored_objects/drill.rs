@@ -120,17 +120,17 @@ impl Drill {
 
     pub(super) async fn start(&mut self, edges: &[&'static str], tables: &str) -> StepResult {
         for &edge in edges {
-            self.launch(edge, tables).await?;
+            self.launch(edge, ("", tables)).await?;
         }
         self.sleep(3).await;
         Ok(())
     }
 
     /// Starts an edge without waiting for it.
-    pub(super) async fn launch(&mut self, edge: &'static str, tables: &str) -> StepResult {
+    pub(super) async fn launch(&mut self, edge: &'static str, settings: (&str, &str)) -> StepResult {
         let disk = self.machine(edge)?.disk();
         runtime::write_atomic(&*disk, Path::new("/data/bucket-key"), "id:secret".into()).await?;
-        self.mesh.start_edge_with(edge, tables);
+        self.mesh.start_edge_with_keys(edge, settings);
         self.running.insert(edge);
         Ok(())
     }
