@@ -105,7 +105,13 @@ fn stored_entry(entry: &[u8], by_ms: u64) -> Vec<u8> {
         assert!(text.contains(&old), "{text}");
         text = text.replacen(&old, &new, 1);
     }
-    [text.as_bytes(), rest].concat()
+    let entry = [text.as_bytes(), rest].concat();
+    if json.get("crc32c").is_none() {
+        return entry;
+    }
+    // From level 4 on, the first member is a checksum of all that follows it.
+    let checked = &entry[memchr::memchr(b',', &entry).unwrap() + 1..];
+    [format!("{{\"crc32c\":{},", crc32c::crc32c(checked)).as_bytes(), checked].concat()
 }
 
 fn record_file(record: &StoreRecord) -> Vec<u8> {
