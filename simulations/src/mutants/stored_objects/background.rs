@@ -144,7 +144,7 @@ pub(super) async fn stop_early(drill: &mut Drill) -> StepResult {
     let [new, other, ..] = EDGES;
     let started = add_models(drill).await?;
     drill.start(&[other], BUCKET).await?;
-    drill.launch(new, BUCKET).await?;
+    drill.launch(new, ("", BUCKET)).await?;
     let request = json!({"model": "hosted", "input": (LONG + 10).to_string(), "background": true});
     let deadline = drill.world.now() + Duration::from_secs(10);
     let id = loop {
