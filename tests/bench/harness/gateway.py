@@ -50,7 +50,9 @@ class Gateway(Mesh):
         self._environment.update(variables or {})
 
     def _start(self) -> None:
-        node = Node("serve", "edge", 0, "", str(self.home / "serve.log"), self.url, REGION, metrics_url=self.metrics_url)
+        node = Node(
+            "serve", "edge", 0, "", str(self.home / "serve.log"), self.url, REGION, metrics_url=self.metrics_url
+        )
         self.start(node)
         self.nodes[node.name] = node
         self.key = re.findall(r"Key: (\S+) \(shown", self.logs())[0]
