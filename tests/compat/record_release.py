@@ -1,10 +1,11 @@
-"""Freezes what a release from 0.3 on writes, into a new directory. Needs Debian's `faketime`; installs SeaweedFS and ClickHouse.
+"""Freezes what a release from 0.3 on writes, into a new directory.
 
     PYTHONPATH=tests/bench python3 tests/compat/record_release.py path/to/portolan LEVEL OUT [mesh|bucket]
 
 The part `mesh` takes the steps of `record_level_2.py`, with the `catalog.yaml` of each level up to the release's added,
 and their features in use. The same central node then saves `usage.pending`, and moves its usage to ClickHouse.
 The part `bucket` uses the real clock, because the store checks the time of each signature.
+Needs Debian's `faketime`; installs SeaweedFS and ClickHouse.
 """
 
 import argparse
