@@ -35,7 +35,8 @@ impl ReplicatedState {
         let is_implied = self.sources.implied_until.is_some_and(is_earlier)
             && !self.sources.operators.contains_key(name)
             && !self.may_have_lost_binding(name, issued);
-        let is_first = self.sources.first_operator == FirstOperator::Awaited;
+        let is_first = self.sources.first_operator == FirstOperator::Awaited
+            && !self.sources.operators.contains_key(name);
         (is_first || is_implied || self.identities.confirmed_admins.contains(name))
             && matches!(self.certificate_holder(name), Principal::BoundCertificate(_))
             && self.identities.revocation(Role::Operator, name).is_none()

@@ -281,6 +281,15 @@ impl ReplicatedState {
     }
 
     fn record_issue(&mut self, name: &Name, source: &str) -> CommandReply {
+        // All certificates of a name share its roles and its end.
+        let has_other_source =
+            self.sources.operators.get(name).is_some_and(|own| !own.is_empty() && !own.contains(source));
+        let is_implied = matches!(self.certificate_holder(name), Principal::Certificate(_));
+        if (has_other_source || is_implied) && source != name.as_str() {
+            let fault =
+                format!("{name} is the name of a certificate that you did not issue; choose another name");
+            return CommandReply::Refused(CommandRejection::Invalid(vec![fault]));
+        }
         let operators = &mut self.sources.operators;
         if operators.len() >= MAX_OPERATORS && !operators.contains_key(name) {
             let fault = format!("central knows {MAX_OPERATORS} operators, the maximum; reuse a name");

@@ -6,7 +6,7 @@ use base::{KeyHash, Name, NodeId, Only, Role, WallMs};
 use central_core::access::sources::SourceCommand;
 use central_core::access::{AdminToken, AdminTokenCommand, Grant, Grants, Principal, TokenIdentity};
 use central_core::identities::IdentityCommand;
-use central_core::{Command, StateEffect};
+use central_core::{Command, CommandReply, StateEffect};
 use wire::catalog::{AdminRole, Change, ObjectId, Owner};
 use wire::control::NodeAddr;
 
@@ -32,6 +32,30 @@ fn is_admin(log: &mut Log, operator: &str, issued: WallMs) -> bool {
     let admit = SourceCommand::Admit(name(operator), issued);
     log.apply(Command::Identity(Only(IdentityCommand::Source(Only(Box::new(admit))))));
     Grants::of(&log.state.certificate_holder(&name(operator)), log.state.catalog()).is_mesh_admin()
+}
+
+/// Whether central lets `source` issue a certificate of this name.
+fn issues(log: &mut Log, source: &str, operator: &str) -> bool {
+    let issue = SourceCommand::Issue(name(operator), source.to_owned());
+    log.apply(Command::Identity(Only(IdentityCommand::Source(Only(Box::new(issue)))))).reply
+        == CommandReply::Done
+}
+
+#[test]
+fn an_admin_cannot_issue_a_certificate_under_the_name_of_another() {
+    let mut log = mesh(5, "serve-central");
+    assert!(issues(&mut log, "serve-operator", "bob") && issues(&mut log, "serve-operator", "bob"));
+    assert!(!issues(&mut log, "ann", "bob") && !issues(&mut log, "ann", "serve-operator"));
+    assert!(issues(&mut log, "bob", "bob"));
+}
+
+#[test]
+fn a_certificate_that_central_issued_is_not_the_first_operator() {
+    let mut log = mesh(5, "c1");
+    assert!(issues(&mut log, "member:c1", "grafana"));
+    assert!(
+        !is_admin(&mut log, "grafana", WallMs::default()) && is_admin(&mut log, "ann", WallMs::default())
+    );
 }
 
 #[test]
