@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Feature, Name, Only};
+use base::{Feature, Name, Only, WallMs};
 use central_core::access::sources::{Credential, SourceCommand};
 use central_core::access::{Grants, Permission, Principal, TokenIdentity};
 use central_core::identities::IdentityCommand;
@@ -107,13 +107,20 @@ impl AdminState {
 
     /// Records the groups and claims of a user who has or may get credentials. That ends those which need a former one.
     ///
-    /// A `partial` token may omit what the issuer states elsewhere, so only the claims that it has count.
+    /// A token that `is_partial` may omit what the issuer states elsewhere, so only the claims that it has count.
     pub(super) async fn record_sign_in(
         &self,
         user: &Principal,
-        partial: Option<&jwt::VerifiedToken<'_>>,
+        token: &jwt::VerifiedToken<'_>,
+        is_partial: bool,
     ) -> Result<(), AdminError> {
         let now = self.consensus.wall();
+        let partial = is_partial.then_some(token);
+        let issued_s = token.claims.get("iat").and_then(serde_json::Value::as_u64).unwrap_or_default();
+        let stated = WallMs::from_millis(issued_s.saturating_mul(1_000));
+        if self.consensus.read(|state| state.sources().has_later_sign_in(user, stated)) {
+            return Ok(());
+        }
         let news = self.consensus.read(|state| {
             let catalog = state.catalog();
             let known = state.last_sign_in(user);
@@ -141,7 +148,7 @@ impl AdminState {
             (if has_credentials { !lacks_groups } else { has_access }).then_some(present)
         });
         match news {
-            Some(user) => Box::pin(self.change_sources(SourceCommand::SignIn(user))).await,
+            Some(user) => Box::pin(self.change_sources(SourceCommand::SignIn(user, stated))).await,
             None => Ok(()),
         }
     }

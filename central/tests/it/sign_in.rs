@@ -100,6 +100,21 @@ async fn configure(world: &TestMesh, role: &str) {
 }
 
 #[tokio::test]
+async fn only_a_newer_access_token_without_the_group_ends_its_users_admin_tokens() {
+    let world = TestMesh::configured(&|_config| ()).await;
+    configure(&world, "admin").await;
+    let request = json!({"name": "ci", "role": "admin", "tenant": "acme"});
+    let (_status, created) = post(&world, &access_token(&json!({"iat": 2_000})), TOKENS, request).await;
+    let secret = created["secret"].as_str().unwrap();
+
+    for (issued, status) in [(1_000, 200), (3_000, 401)] {
+        get(&world, &access_token(&json!({"iat": issued, "groups": []})), "/v1/me").await;
+        assert_eq!(get(&world, secret, "/v1/me").await.0, status, "{issued}");
+    }
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn an_issuer_opens_the_listener_to_its_access_tokens_and_every_other_token_gets_one_response() {
     let world = TestMesh::configured(&|_config| ()).await;
     let good = access_token(&json!({}));

@@ -26,6 +26,8 @@ pub struct Sources {
     pub machines: BTreeSet<Name>,
     /// Each user as of the last sign-in.
     pub users: SharedMap<UserHash, Principal>,
+    /// When the issuer stated each of `users`. An older token that is still valid changes nothing.
+    pub stated: SharedMap<UserHash, WallMs>,
     pub first_operator: FirstOperator,
     /// The time of the upgrade that ended implied bindings. Central cannot list the certificates that were issued offline
     /// before it, so each gets its binding at its first use.
@@ -52,8 +54,8 @@ pub enum SourceCommand {
     Admit(Name, WallMs),
     /// A caller has central issue a certificate of this name.
     Issue(Name, String),
-    /// An issuer stated a user's groups and claims.
-    SignIn(Principal),
+    /// An issuer stated a user's groups and claims at this time.
+    SignIn(Principal, WallMs),
     /// Gives these credentials of the source `from` to `to`.
     Transfer { from: String, to: Principal, credentials: Vec<Credential> },
     /// [`Sources::next_check`] has passed.
@@ -71,6 +73,14 @@ pub enum Credential {
 
 /// The credentials that each source created.
 pub type CredentialsBySource = BTreeMap<String, Vec<Credential>>;
+
+impl Sources {
+    /// Whether the issuer has said something about `user` after `stated`.
+    #[must_use]
+    pub fn has_later_sign_in(&self, user: &Principal, stated: WallMs) -> bool {
+        user.end_user().and_then(|hash| self.stated.get(&hash)).is_some_and(|known| *known > stated)
+    }
+}
 
 impl Credential {
     /// The name under which its holder is the source of others.

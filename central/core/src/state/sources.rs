@@ -9,7 +9,7 @@ use wire::catalog::Catalog;
 use super::catalog::ChangeAuthor;
 use super::{ApplyTime, ReplicatedState};
 use crate::access::sources::{
-    Credential, CredentialsBySource, FirstOperator, MAX_OPERATORS, MAX_USERS, SourceCommand,
+    Credential, CredentialsBySource, FirstOperator, MAX_OPERATORS, MAX_USERS, SourceCommand, Sources,
 };
 use crate::access::{AdminTokenCommand, Grants, Principal, TokenIdentity};
 use crate::audit::AuditEntry;
@@ -271,7 +271,7 @@ impl ReplicatedState {
                 }
             }
             SourceCommand::Issue(name, source) => return self.record_issue(name, source),
-            SourceCommand::SignIn(user) => self.record_sign_in(user),
+            SourceCommand::SignIn(user, stated) => self.record_sign_in(user, *stated),
             SourceCommand::Transfer { from, to, credentials } => {
                 self.transfer(now, (from, to), credentials, effects);
             }
@@ -300,18 +300,22 @@ impl ReplicatedState {
     }
 
     /// At the limit, the users with neither a key nor a role make room.
-    fn record_sign_in(&mut self, user: &Principal) {
-        let Some(hash) = user.end_user() else { return };
+    fn record_sign_in(&mut self, user: &Principal, at: WallMs) {
+        let Some(hash) = user.end_user().filter(|_hash| !self.sources.has_later_sign_in(user, at)) else {
+            return;
+        };
         let catalog = self.shared_catalog();
-        let users = &mut self.sources.users;
+        let Sources { users, stated, .. } = &mut *self.sources;
         if users.len() >= MAX_USERS && !users.contains_key(&hash) {
             users.retain(|hash, user| {
                 !personal::keys_of(&catalog, *hash).is_empty()
                     || Grants::of(user, &catalog) != Grants::default()
             });
+            stated.retain(|hash, _at| users.contains_key(hash));
         }
         if users.len() < MAX_USERS || users.contains_key(&hash) {
             users.insert(hash, user.clone());
+            stated.insert(hash, at);
         }
     }
 
@@ -393,5 +397,5 @@ fn changes_access(old: &Catalog, new: &Catalog) -> bool {
 
 fn signed_in_user(command: &Command) -> Option<UserHash> {
     let Command::Identity(Only(IdentityCommand::Source(Only(change)))) = command else { return None };
-    if let SourceCommand::SignIn(user) = &**change { user.end_user() } else { None }
+    if let SourceCommand::SignIn(user, _stated) = &**change { user.end_user() } else { None }
 }

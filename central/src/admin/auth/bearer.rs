@@ -262,7 +262,7 @@ impl AdminState {
         let user = Principal::of_token(&token, catalog, self.consensus.read(ReplicatedState::level));
         let user = user.ok_or_else(|| refusal(TokenError::Issuer))?;
         if self.overview.sessions.has_quorum()
-            && self.record_sign_in(&user, Some(&token)).await.is_err()
+            && self.record_sign_in(&user, &token, true).await.is_err()
             && !is_read
         {
             return Err(BearerError::NoQuorum);

@@ -108,7 +108,7 @@ impl AdminState {
         let user = user.filter(|user| !self.consensus.read(|state| state.is_barred(user)));
         let user = user.ok_or_else(|| failed("the user is on the issuer's deny-list"))?;
         let is_partial = unread.is_some() || user.profile().is_some_and(|profile| profile.warning.is_some());
-        self.record_sign_in(&user, is_partial.then_some(&token)).await?;
+        self.record_sign_in(&user, &token, is_partial).await?;
         if Grants::of(&user, &catalog).iter().next().is_none() && user.personal_tenants(&catalog).is_empty() {
             if user.is_removed(&catalog) {
                 return Err(AdminError::forbidden(format!(
