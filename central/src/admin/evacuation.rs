@@ -84,6 +84,23 @@ impl AdminState {
         )))
     }
 
+    /// Refuses to deregister a machine's edge that still runs, which would remove the machine without moving its objects.
+    pub(super) async fn require_stopped_machine(&self, edge: &Name) -> Result<(), AdminError> {
+        let machine = machine_of_node(edge, Role::Edge);
+        let is_of_machine =
+            machine.is_some_and(|one| self.consensus.read(|state| state.sources().machines.contains(&one)));
+        let mut edges = self.edge_nodes();
+        edges.retain(|one| is_of_machine && one.name == *edge);
+        let mut replies =
+            self.fan_out_unless_silent::<u64>(edges, &EDGE_QUERY, &EdgeQuery::FileSpace, QUERY_TIMEOUT);
+        match replies.next().await {
+            Some((_edge, Some(_space))) => Err(AdminError::conflict(format!(
+                "{edge} is running; remove its machine with `portolan nodes members remove`, which first moves its stored objects"
+            ))),
+            _stopped => Ok(()),
+        }
+    }
+
     async fn begin_machine_move(&self, machine: &Name, target: &str) -> Result<bool, AdminError> {
         let (nodes, mut leaving, is_machine) = self.consensus.read(|state| {
             let others = state.registry().removals.values().flat_map(|other| other.nodes.clone());
@@ -107,8 +124,14 @@ impl AdminState {
             &query,
             QUERY_TIMEOUT,
         );
-        // A machine that is down must remain removable.
-        let Some((_edge, Some(holdings))) = replies.next().await else { return Ok(false) };
+        let Some((edge, holdings)) = replies.next().await else { return Ok(false) };
+        let Some(holdings) = holdings else {
+            // A machine that is down must remain removable.
+            if self.live.silent_edges().contains(&edge.name) {
+                return Ok(false);
+            }
+            return Err(refused("its edge has not listed its stored objects; repeat the command".to_owned()));
+        };
         let holdings = holdings
             .map_err(|why| refused(format!("its stored objects cannot be listed ({why}); repair that")))?;
         leaving.extend(nodes.clone());
@@ -187,8 +210,7 @@ fn place(
             }
             let bound = regions.regions().map(|_| format!(" in {regions}")).unwrap_or_default();
             return Err(format!(
-                "no other edge{bound} answers that could take the stored objects of tenant {tenant}; start one, change \
-                 the tenant's residency"
+                "no other edge{bound} answers that could take the stored objects of tenant {tenant}; start one"
             ));
         }
         for (_region, bytes) in free.iter_mut().filter(|(region, _bytes)| allows(region)) {

@@ -396,6 +396,7 @@ impl AdminState {
                 "`portolan nodes list` has no edge {name}; a central node is removed with `portolan nodes members remove`"
             ))
         })?;
+        self.require_stopped_machine(name).await?;
         self.change_identities(command).await?;
         let row = self.nodes().await?.into_iter().find(|row| row.name == *name && row.role == Role::Edge);
         row.filter(|row| row.state != "registered")

@@ -188,7 +188,12 @@ pub(crate) fn nodes(command: &NodesCommand) -> CliResult {
         }
         NodesCommand::Replace(options) => super::removal::replace(options),
         NodesCommand::Remove { name, yes, report } => {
-            confirm(&format!("Remove {name} and free its name?"), *yes)?;
+            confirm(
+                &format!(
+                    "Remove {name} and free its name? An edge of `serve` takes its whole machine with it."
+                ),
+                *yes,
+            )?;
             with_admin(&report.reach, |admin| async move {
                 let row: NodeRow = admin.delete(&format!("/v1/nodes/{name}")).await?;
                 if report.json { print_json(&row) } else { show_nodes(&[row], false) }

@@ -63,6 +63,7 @@ fn the_removal_of_a_running_member_moves_its_objects_or_says_why_it_cannot() {
             status["edges"].as_array().unwrap().iter().all(|edge| edge["epoch"] == changed["epoch"])
         });
     };
+    refuses(&site, "nodes delete us-1-edge --yes --mesh data", 5, "us-1-edge is running");
     set_residency("[us]");
     refuses(&site, &remove, 5, "no other edge in us");
     set_residency("null");
