@@ -438,7 +438,7 @@ async fn what_the_gateway_may_not_store_is_not_stored_at_the_upstream() {
     let plain = json!({"model": "native", "input": "one"});
     for edge in [&off, &opted_out] {
         assert_eq!(sent(edge.caller(), plain.clone()).await, false);
-        for store in [json!(true), Value::Null] {
+        for store in [json!(true), Value::Null, json!("true"), json!(1)] {
             assert_eq!(
                 sent(edge.caller(), json!({"model": "native", "input": "one", "store": store})).await,
                 false

@@ -90,9 +90,9 @@ impl Request {
             .then(|| if is_set("stream") { BackgroundMode::Streamed } else { BackgroundMode::Polled })
     }
 
-    /// Whether an upstream would store the response. Any other `store` is false, or invalid.
+    /// Whether an upstream may store the response. A lenient one takes any other value than `false` for true.
     pub(super) fn is_stored(&self) -> bool {
-        member(&self.json, STORE).is_none_or(Value::is_true)
+        member(&self.json, STORE).is_none_or(|store| store.raw() != "false")
     }
 
     /// The body without `background`, as a stream if it `streams`, and with `store: false` if it `is_unstored`.
