@@ -31,6 +31,7 @@ pub(crate) enum StoreFull {
     TenantRecords,
     Edge,
     EdgeRecords,
+    Deletions,
     Bucket,
     DiskFailed,
 }
@@ -45,6 +46,13 @@ pub(super) struct DiskState {
 impl ResponseStore {
     /// Fails unless the place for a tenant's new records has room.
     pub(crate) fn check_room(&self, tenant: &TenantId, demand: Demand) -> Result<(), StoreFull> {
+        // A deletion is never refused, so the responses that could be deleted are.
+        if matches!(demand, Demand::Turn(_)) {
+            let deleted = self.tombstones.lock().usage(&tenant.name);
+            for (usage, limit) in deleted.into_iter().zip(MAX_RECORDS) {
+                demand.require(usage.records, limit, 0, StoreFull::Deletions)?;
+            }
+        }
         if let Some(shared) = &self.shared {
             shared.check_room(tenant, demand)?;
             if shared.bucket.check().is_ok() {
@@ -109,6 +117,10 @@ impl From<StoreFull> for Rejection {
             StoreFull::TenantRecords | StoreFull::EdgeRecords => (
                 "This node's index (1 million records of a tenant, 2 million in all)",
                 "add a bucket, or lower `retention_s` in `[responses]`",
+            ),
+            StoreFull::Deletions => (
+                "This node's list of deletions (1 million of a tenant, 2 million in all)",
+                "lower `retention_s` in `[responses]`",
             ),
             StoreFull::Bucket => {
                 ("Your tenant's share of the bucket", "raise `response_bytes` in `[bucket]`")

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Mono, Name, Only, RegionName, Since, TenantName, WallMs};
+use base::{Feature, Mono, Name, Only, Since, TenantName, WallMs};
 use futures_util::future::join_all;
 use wire::control::NodeAddr;
 use wire::responses::{StoreQuery, StoreRecord, StoreRequest};
@@ -52,14 +52,10 @@ pub(super) async fn run(store: &ResponseStore) {
     }
 }
 
-/// The oldest tombstones from `since` on that an edge in `region` may have.
-pub(super) fn page(store: &ResponseStore, region: &RegionName, since: WallMs) -> Vec<StoreRecord> {
-    let snapshot = store.node.snapshots.load();
-    let is_allowed = |name: &TenantName| {
-        snapshot.catalog().tenants.get(name).is_none_or(|one| one.steering.residency.allows(region))
-    };
+/// The oldest tombstones from `since` on. They have no content, and a region that a residency now excludes may still have a copy.
+pub(super) fn page(store: &ResponseStore, since: WallMs) -> Vec<StoreRecord> {
     let tombstones = store.tombstones.lock();
-    let tenants = tombstones.tenants().into_iter().filter(is_allowed);
+    let tenants = tombstones.tenants().into_iter();
     let mut all: Vec<_> = tenants.flat_map(|tenant| tombstones.created_since(&tenant, since)).collect();
     drop(tombstones);
     all.sort_by_key(|record| record.created);

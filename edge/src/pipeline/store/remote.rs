@@ -222,7 +222,7 @@ async fn answer(
             let is_known = store.node.host.formats().supports(Feature::DurableResponses);
             reply.matched = store.delete(&owner, &id, is_known).await?.then_some(id).or(in_bucket);
         }
-        StoreQuery::Deletions(since) => reply.records = catch_up::page(store, &peer.region, since.0),
+        StoreQuery::Deletions(since) => reply.records = catch_up::page(store, since.0),
     }
     Ok(reply)
 }
