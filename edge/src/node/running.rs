@@ -63,6 +63,7 @@ impl RunningEdge {
         let evacuation = async {
             objects.evacuation.begun().await;
             // No edge of the region will be left to resume a background response.
+            edge.background.expect_no_successor();
             edge.node.lame_duck.store(true, Ordering::Relaxed);
             let deadline = edge.host.now() + BACKGROUND_TIMEOUT;
             while edge.background.is_running() && edge.host.now() < deadline {

@@ -17,6 +17,7 @@ pub(crate) mod suspension;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::Code;
@@ -59,7 +60,7 @@ pub(crate) struct BackgroundResponses {
     /// `None` if this edge writes nothing that a later process would find.
     pub(crate) saved: Option<Arc<SavedJobs>>,
     /// Whether a later process comes for the saved responses after this one has stopped in order.
-    has_successor: bool,
+    has_successor: AtomicBool,
     intents: IntentLog,
     /// The calls that a drain waits for.
     pending: WaitGroup,
@@ -103,7 +104,7 @@ impl BackgroundResponses {
         let (interrupted, token) = StopHandle::new();
         Self {
             saved: store.config.persist.then(|| Arc::new(SavedJobs::new(store, storage, token))),
-            has_successor: store.bucket.is_some() || !config.deregister,
+            has_successor: AtomicBool::new(store.bucket.is_some() || !config.deregister),
             intents: intents.clone(),
             store: Arc::clone(store),
             pending: pending.clone(),
@@ -113,6 +114,16 @@ impl BackgroundResponses {
             ended_memory: MemoryBudget::new(EVENT_BYTES),
             interrupted,
         }
+    }
+
+    /// Has a stop cancel the responses that it would otherwise leave to a later process.
+    pub(crate) fn expect_no_successor(&self) {
+        self.has_successor.store(false, Ordering::Relaxed);
+    }
+
+    fn has_successor(&self) -> bool {
+        let is_disk_lost = self.store.bucket.is_none() && self.store.node.is_removed.load(Ordering::Relaxed);
+        self.has_successor.load(Ordering::Relaxed) && !is_disk_lost
     }
 
     /// Whether a response has not ended yet.

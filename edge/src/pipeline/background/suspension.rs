@@ -193,7 +193,7 @@ impl Suspension {
         let can_pay =
             identity::identify(Ok(self.api_key), &node.snapshots, node.host.now(), || node.host.wall())
                 .is_ok();
-        if !(self.is_resumable() && service.has_successor && can_pay) {
+        if !(self.is_resumable() && service.has_successor() && can_pay) {
             return false;
         }
         self.leave(Phase::Suspended);
