@@ -141,6 +141,8 @@ impl Edge {
             Some("draining")
         } else if self.snapshots.age(self.host.now()) == Duration::MAX {
             Some("no configuration yet")
+        } else if self.responses.is_loading() {
+            Some("loading stored responses")
         } else {
             (!self.warm.load(Ordering::Relaxed)).then_some("warming up")
         }

@@ -203,6 +203,11 @@ impl ResponseStore {
         self.reach(Stage::Current).await;
     }
 
+    /// Whether the records on disk are still being read.
+    pub(crate) fn is_loading(&self) -> bool {
+        *self.stage.borrow() == Stage::Loading
+    }
+
     async fn reach(&self, stage: Stage) {
         drop(self.stage.subscribe().wait_for(|reached| *reached >= stage).await);
     }

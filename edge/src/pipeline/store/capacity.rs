@@ -4,7 +4,7 @@
 use base::disk::DiskSpace;
 use base::{Code, TenantId};
 
-use super::{ResponseStore, Stage};
+use super::ResponseStore;
 use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
 
 /// The records of one kind per tenant and per edge. Each takes about 1 KiB of memory.
@@ -64,7 +64,7 @@ impl ResponseStore {
 
     pub(super) fn check_own_room(&self, tenant: &TenantId, demand: Demand) -> Result<(), StoreFull> {
         let disk = *self.disk.lock();
-        let is_slow = *self.stage.borrow() == Stage::Loading || self.node.host.is_disk_stalled();
+        let is_slow = self.is_loading() || self.node.host.is_disk_stalled();
         if disk.has_failed || (self.config.persist && is_slow) {
             return Err(StoreFull::DiskFailed);
         }
