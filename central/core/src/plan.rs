@@ -21,7 +21,7 @@ mod warnings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use base::{Epoch, RegionName};
+use base::{Epoch, Feature, RegionName, TenantName};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use settings::{SettingError, escape_controls};
@@ -133,13 +133,14 @@ pub fn resolve(
     prune: bool,
     context: &PlanContext,
 ) -> ResolvedChange {
-    let refusals = if prune { empty_input(&parsed) } else { Vec::new() };
+    let mut refusals = if prune { empty_input(&parsed) } else { Vec::new() };
     let renames = follow_renames(&mut parsed, context);
     let mut next = merged(current, &mut parsed, prune, context);
     defaults::add_owners(&mut next, current, &parsed.implied);
     owners::assign(&mut next, &parsed.owners);
     owners::unlist_retired_models(&mut next, current, &parsed.owners);
     let next = context.indexed.successor(next);
+    refusals.extend(unprotected_tenants(current, &next, context.level));
     let credentials = std::mem::take(&mut parsed.credentials);
     let problems = owners::problems(current, &next, &parsed.owners).into_iter();
     let problems = problems.chain(unusable_credentials(current, &next, &credentials, context));
@@ -213,6 +214,18 @@ fn empty_input(parsed: &ParsedConfig) -> Vec<SettingError> {
         error
     };
     parsed.empty_files.iter().map(in_file).collect()
+}
+
+/// The errors of pruning tenants at a level at which their content would not return with them.
+fn unprotected_tenants(current: &Catalog, next: &Catalog, level: u16) -> Vec<SettingError> {
+    if Feature::ObjectRetention.exists_at(level) || !Feature::TenantGenerations.exists_at(level) {
+        return Vec::new();
+    }
+    let error = |tenant: &TenantName| {
+        let subject = format!("dropping tenant {tenant} from the files");
+        SettingError::unplaced(Feature::ObjectRetention.upgrade_message(&subject))
+    };
+    current.tenants.diff(&next.tenants).filter(|one| one.new.is_none()).map(|one| error(one.key)).collect()
 }
 
 /// The configuration after the objects of `parsed` are moved into `current`.

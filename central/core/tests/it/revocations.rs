@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use base::WallMs;
 use central_core::access::{Principal, RevocationContext, revocations};
 use central_core::catalog::{IndexedCatalog, check};
-use central_core::{keys, yaml};
+use central_core::{keys, plan, yaml};
 use serde_json::{Value, json};
 use wire::catalog::Catalog;
 
@@ -41,6 +41,17 @@ fn revoked(text: &str) -> Value {
     let after = keys::applied(&before, &changes(&before));
     assert_eq!((check(&after), changes(&after)), (Vec::new(), Vec::new()), "{text}");
     yaml::export(&after)
+}
+
+#[test]
+fn files_drop_a_tenant_only_at_a_level_at_which_its_content_can_return() {
+    let current = applied(&Catalog::default(), "tenants: [{name: a}, {name: b}]");
+    let faults = |level, text| {
+        let context = plan::PlanContext { level, ..Default::default() };
+        plan::resolve(&current, read(&current, &[source(text)]).unwrap(), true, &context).faults.len()
+    };
+    assert_eq!([2, 3, 4, 5].map(|level| faults(level, "tenants: [{name: a}]")), [0, 1, 1, 0]);
+    assert_eq!(faults(4, "tenants: [{name: a}, {name: b}, {name: c}]"), 0);
 }
 
 #[test]
