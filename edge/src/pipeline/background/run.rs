@@ -252,11 +252,7 @@ impl Supervisor {
         let store = Arc::clone(&self.service.store);
         let interrupted = self.service.interrupted.subscribe();
         let mut may_suspend = true;
-        if self.is_resumed {
-            let events = self.rewriter.begin();
-            self.first = first_response(&events);
-            sender.send(events).await;
-        }
+        self.begin_if_resumed(&sender).await;
         let last = loop {
             let is_told = self.rewriter.has_begun();
             let mut provider_id = None;
@@ -301,6 +297,15 @@ impl Supervisor {
         // A call that has not ended is cancelled and settled as if its client had left.
         drop(call);
         self.finish(last, sender).await
+    }
+
+    /// The client of a resumed response knows it already, so its first event waits for no provider.
+    async fn begin_if_resumed(&mut self, sender: &BodySender) {
+        if self.is_resumed {
+            let events = self.rewriter.begin();
+            self.first = first_response(&events);
+            sender.send(events).await;
+        }
     }
 
     /// Returns whether the response is left to another process.
