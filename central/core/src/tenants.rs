@@ -34,7 +34,8 @@ impl UsedNames {
     }
 
     /// Whether a tenant with this id has left the configuration, rather than being lost by a restore.
-    pub(crate) fn has_ended(&self, id: &TenantId) -> bool {
+    #[must_use]
+    pub fn has_ended(&self, id: &TenantId) -> bool {
         self.0.get(&id.name).is_some_and(|used| id.generation < used.next_generation)
     }
 

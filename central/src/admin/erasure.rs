@@ -66,10 +66,21 @@ impl AdminState {
         if !self.consensus.read(|state| state.supports(Feature::ObjectRetention)) {
             return Err(AdminError::conflict(Feature::ObjectRetention.upgrade_message("erasing content")));
         }
+        let is_known = self.consensus.read(|state| {
+            state.catalog().tenants.contains_key(name) || state.used_names().has_ended(&name.clone().into())
+        });
+        if !is_known {
+            return Err(AdminError::not_found(format!(
+                "no tenant has or had the name {name}; check its spelling"
+            )));
+        }
         let changed = self.consensus.read(|state| state.retention().has_tenant(name));
         let text = if changed {
             self.consensus.propose(Command::Erase(Only(Erasure::Tenant(name.clone())))).await?;
-            format!("edges erase what they kept of {name}; a stopped edge does so when it returns")
+            format!(
+                "edges erase the content of former tenants named {name}, and what a present one's settings exclude; a stopped \
+                 edge does so when it returns"
+            )
         } else {
             format!(
                 "no content of {name} is in its grace period; `portolan tenants delete` erases a present tenant's"

@@ -341,8 +341,11 @@ impl World {
         let data = self.site.path("data");
         assert!(file_with(&data, "-of-customer-").is_some(), "nothing was kept");
         for name in TENANTS {
-            self.site.json(&format!("tenants erase {name} --json --mesh data"));
+            let erased = self.site.run(&format!("tenants erase {name} --json --mesh data"));
+            // A sequence need not use every name.
+            assert!(erased.status.success() || stderr(&erased).contains("has or had"), "{erased:?}");
         }
+        assert!(!self.site.run("tenants erase misspelt --json --mesh data").status.success());
         until(|| {
             let found = file_with(&data, "-of-customer-");
             self.steps.push(format!("marked text in {found:?}"));
