@@ -193,7 +193,9 @@ fn select(reach: &AdminArgs, variables: Variables<'_>) -> Result<Option<MeshAcce
         ),
         (true, Some(_identity)) => missing(
             "credentials need admin addresses",
-            format!("add --mesh DIR or --admin HOST:PORT,…, or set {ADMIN}"),
+            format!(
+                "add --admin HOST:PORT,…, or set {ADMIN}; `serve` writes its address to `admin` in mesh.json"
+            ),
         ),
     }
 }

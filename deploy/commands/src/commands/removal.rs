@@ -81,6 +81,11 @@ pub(crate) fn remove_region(options: &RemoveRegionArgs) -> CliResult {
             return print_json(&removal);
         }
         out::line(outcome);
+        if options.force {
+            out::line(
+                "Stored objects that could not move are given up. `portolan budgets leases` lists any reserved credit.",
+            );
+        }
         for model in &removal.models {
             out::line(format_args!("Model {model} still lists replicas in {region}, which get no requests."));
         }
