@@ -20,7 +20,7 @@ use super::session::{ControlSession, SessionStep};
 /// packets may also pause its heartbeats for this long.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between checks while no message arrives.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Messages are batched for at least this long, so that a burst of calls produces few reports.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);

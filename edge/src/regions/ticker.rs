@@ -153,7 +153,7 @@ impl RegionTicker {
         let own = (sends_loads || has_news).then(|| self.send_load_reports(&edges, now));
         if sends_loads {
             self.announce_prompts(&edges);
-            self.probe_central(&nodes);
+            self.probe_central();
         }
         self.probe_sites(now);
         if **self.regions.silent.borrow() != silent {
@@ -395,10 +395,10 @@ impl RegionTicker {
     }
 
     /// Sends each central node an empty load report. Central discards it, but QUIC's acknowledgement shows that the
-    /// node is alive.
-    fn probe_central(&self, nodes: &[NodeAddr]) {
-        let central = nodes.iter().filter(|node| node.role == Role::Central);
-        for link in central.filter_map(|node| self.edge.mesh.open(&node.name)) {
+    /// node is alive. Every connection is probed: a first session runs on one to a seed, which is not pooled.
+    fn probe_central(&self) {
+        let connections = self.edge.mesh.endpoint().directory().connections();
+        for link in connections.iter().filter(|link| link.peer().role == Role::Central) {
             link.send_datagram(&LoadDatagram {
                 sequence: self.ticks,
                 receives_nothing: false,

@@ -112,7 +112,8 @@ impl PeerDirectory {
     }
 
     /// The endpoint's open connections.
-    pub(crate) fn connections(&self) -> Vec<MeshConnection> {
+    #[must_use]
+    pub fn connections(&self) -> Vec<MeshConnection> {
         let state = self.state.lock();
         state
             .connections
