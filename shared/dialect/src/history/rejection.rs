@@ -92,6 +92,16 @@ impl RefusalText {
         self.matches(PREVIOUS_RESPONSE)
     }
 
+    /// Whether an unknown `field` may be the cause: the error names it, or no cause that is recognised here.
+    #[must_use]
+    pub fn may_concern(&self, field: &str) -> bool {
+        let has_other_cause = self.rejects_reasoning()
+            || self.rejects_summary()
+            || self.lacks_previous_response()
+            || self.context().is_some();
+        self.0.contains(field) || !has_other_cause
+    }
+
     /// Whether the upstream finds the output cap `cap` too large, alone or beside the input.
     #[must_use]
     pub fn rejects_cap(&self, cap: u64) -> bool {

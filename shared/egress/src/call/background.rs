@@ -89,26 +89,19 @@ impl UpstreamAttempt<'_> {
         if !response.status().is_success() && !is_invalid {
             return Ok((response, sent, auth));
         }
-        let shared = self.shared;
-        let client = self.account_client(permit);
         if is_invalid {
-            let (head, body) = response.into_parts();
-            let error = shared
-                .host
-                .timeout(REQUEST_TIMEOUT, client.read(body))
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .unwrap_or_default();
+            let (response, error) = self.buffer_refusal(permit, response).await;
             let text = String::from_utf8_lossy(&error).to_ascii_lowercase();
             if !text.contains("background") && !text.contains("store") {
-                return Ok((Response::from_parts(head, RawBody::from_bytes(error)), sent, auth));
+                return Ok((response, sent, auth));
             }
             progress.connected = None;
             let plain = Payload::from(plain);
             let attempt = UpstreamAttempt { body: &plain, ..*self };
             return Box::pin(attempt.send_authenticated(permit, timer, progress)).await;
         }
+        let shared = self.shared;
+        let client = self.account_client(permit);
         progress.background = Some(Arc::clone(&client));
         let follower = Follower { client, events: None, seen: None, started: sent, failing_since: None };
         let starting =
@@ -116,6 +109,19 @@ impl UpstreamAttempt<'_> {
         let response =
             starting.await.unwrap_or(Err(UpstreamFault::Deadline)).map_err(ExchangeError::from_fault)?;
         Ok((response, sent, auth))
+    }
+
+    /// Reads a refusal's body, and returns it with a response that has it again. One that cannot be read is empty.
+    pub(super) async fn buffer_refusal(
+        &self,
+        permit: &InstancePermit,
+        response: Response<RawBody>,
+    ) -> (Response<RawBody>, Bytes) {
+        let (head, body) = response.into_parts();
+        let wait = REQUEST_TIMEOUT.min(self.timeouts.deadline.since(self.now()));
+        let read = self.shared.host.timeout(wait, self.account_client(permit).read(body)).await;
+        let error = read.ok().and_then(Result::ok).unwrap_or_default();
+        (Response::from_parts(head, RawBody::from_bytes(error.clone())), error)
     }
 
     /// Polls the response `id`, as if the provider had just queued it.

@@ -6,6 +6,7 @@ use base::{Code, Feature, Mono};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use dialect::history::RefusalText;
 use http::{Response, StatusCode};
 use json::RawObject;
 use ring::hmac;
@@ -61,7 +62,8 @@ impl UpstreamAttempt<'_> {
     }
 
     /// Sends `body` with the gateway's fields. Older versions of vLLM refuse a priority unless they schedule by it, and
-    /// an unknown server may refuse a salt, so a refused request is sent once more without that field.
+    /// an unknown server may refuse a salt, so a refused request is sent once more without that field, unless the
+    /// refusal names another cause.
     pub(super) async fn send_to_engine(
         &self,
         permit: &InstancePermit,
@@ -77,8 +79,8 @@ impl UpstreamAttempt<'_> {
         let mut was_refused = false;
         loop {
             let edited = self.with_fields(body.clone(), fields.clone()).await?;
-            let sent = self.send_body(permit, &edited, timer, attempt).await?;
-            let status = sent.0.status();
+            let (mut response, sent, auth) = self.send_body(permit, &edited, timer, attempt).await?;
+            let status = response.status();
             if was_refused && status.is_success() {
                 instance.note_refused_priority();
             }
@@ -88,9 +90,15 @@ impl UpstreamAttempt<'_> {
             was_refused =
                 status == StatusCode::BAD_REQUEST && fields.priority.take().is_some_and(|value| value != 0);
             let is_invalid = matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY);
-            let drops_salt = is_invalid && salt_use == SaltUse::Trial && fields.salt.take().is_some();
+            let mut drops_salt = false;
+            if is_invalid && salt_use == SaltUse::Trial && fields.salt.is_some() {
+                let error;
+                (response, error) = Box::pin(self.buffer_refusal(permit, response)).await;
+                drops_salt = RefusalText::new("", &error).may_concern(SALT);
+                fields.salt.take_if(|_salt| drops_salt);
+            }
             if !was_refused && !drops_salt {
-                return Ok(sent);
+                return Ok((response, sent, auth));
             }
             attempt.connected = None;
         }

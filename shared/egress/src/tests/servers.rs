@@ -254,6 +254,30 @@ async fn an_unrecognized_server_gets_a_salt_at_once_unless_it_answers_only_witho
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refusal_with_another_cause_is_not_repeated_without_the_salt() {
+    for (message, requests) in [
+        ("invalid_encrypted_content", 1),
+        ("previous_response_not_found", 1),
+        ("The maximum context length is 8192 tokens", 1),
+        ("Unknown field cache_salt, and the context length is 8192", 2),
+        ("Bad request", 2),
+    ] {
+        let net = network::MemoryNetwork::new();
+        let error = format!(r#"{{"error":{{"message":"{message}"}}}}"#);
+        let fake =
+            FakeUpstream::reading(&net, move |_request| vec![with_status("400 Bad Request", "", &error)])
+                .await;
+        let host = net.host();
+        host.formats().raise(base::level::NEWEST_LEVEL);
+        let egress = egress(&host, &[]);
+        egress.install(vec![upstream("r", &fake)]);
+        let failure = egress.serve(call(false), Bytes::from("{}").into(), None).await.err().unwrap();
+        assert!(format!("{failure:?}").contains(message), "{failure:?}");
+        assert_eq!(fake.requests().len(), requests, "{message}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_later_tenant_of_a_name_has_another_salt() {
     let pool = Pool::start(1, |_| {}).await;
     pool.host.formats().raise(base::level::NEWEST_LEVEL);
