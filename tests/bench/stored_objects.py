@@ -104,7 +104,23 @@ def outage(fleet: Fleet, store: SeaweedFS, work: Work, verdicts: Verdicts) -> No
     work.check(verdicts, fleet.edges())
 
 
-def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts) -> None:
+def finish_upgrade(fleet: Fleet, new: str) -> None:
+    """Upgrades the central nodes, and raises the format level."""
+    fleet.binary = new
+    for node in fleet.with_role("central"):
+        fleet.stop(node, signal.SIGTERM)
+        fleet.start(node)
+        wait_for(
+            node.name,
+            lambda: all(member["reachable"] for member in fleet.query("status")["members"]),
+            ignoring=RuntimeError,
+        )
+    wait_for("the newest level", lambda: fleet.operate("level", "5"), poll_s=1, ignoring=RuntimeError)
+
+
+def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts, new: str) -> None:
+    """A mesh of the earlier release has no grace period, and `new` edges erase once its upgrade is finished."""
+
     def content() -> list[str]:
         keys = [key for region in {edge.region for edge in fleet.edges()} for key in store.keys(region)]
         return [key for key in keys if "tenant-0@" in key and "/tenants/" not in key]
@@ -112,6 +128,13 @@ def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts) -> None:
     before, file = len(content()), fleet.home / "other.yaml"
     file.write_text("tenants: [{name: other}]")
     fleet.operate("apply", "-f", str(file), "--prune")
+    if fleet.query("status")["level"] < 5:
+        finish_upgrade(fleet, new)
+    else:
+        fleet.wait_for_configuration()
+        kept = len(content())
+        verdicts.check("a tenant that left the files keeps its objects", kept >= before, f"{kept} of {before}")
+        fleet.operate("tenants", "erase", "tenant-0", "--yes")
     wait_for("the tenant's erasure", lambda: not content(), poll_s=1)
     verdicts.check("a deleted tenant's objects leave the buckets", before > 0, f"{before} objects")
 
@@ -178,7 +201,7 @@ def main() -> None:
         billed = sum(receipt["cost"] for receipt in fleet.receipts() if receipt["values"]["tenant"] == "tenant-0")
         served = sum(one.cost for one in server.all_work())
         verdicts.check("no more is billed than was served", 0 < billed <= served, f"{billed} of {served} nano-dollars")
-        erasure(fleet, store, verdicts)
+        erasure(fleet, store, verdicts, binary)
         verdicts.finish()
 
 
