@@ -61,9 +61,9 @@ pub fn provider_upstreams(
         .collect()
 }
 
-/// Only the salt is set. A hosted service of the model catalogue gets none unless the model asks for it.
+/// Only the salt is set. A provider gets none unless it is known to be self-hosted, or the model asks for it.
 fn serving(model: &Model, provider: &Provider) -> ServingPolicy {
-    let is_hosted = !matches!(provider.policy.catalogue.0.as_deref(), None | Some("none" | "self-hosted"))
+    let is_hosted = provider.policy.catalogue.0.as_deref() != Some("self-hosted")
         && model.resolved_traits(Some(provider)).engine().is_none();
     let cache_salt = model.serving.cache_salt.0.or_else(|| is_hosted.then_some(false));
     ServingPolicy { cache_salt: cache_salt.into(), ..ServingPolicy::default() }
