@@ -106,7 +106,7 @@ pub struct IngressConfig {
     pub http3: bool,
     /// The port advertised in `Alt-Svc`; defaults to the bound port.
     pub public_port: Option<u16>,
-    /// Who gets `/metrics` here, without authentication.
+    /// The clients that get `/metrics` here, without authentication.
     pub metrics: MetricsAccess,
     /// Whether the listener answers ACME HTTP-01 challenges instead of the API.
     pub challenges_only: bool,

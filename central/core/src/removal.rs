@@ -27,7 +27,7 @@ pub struct Removal {
     pub objects: Since<5, Option<ObjectMove>>,
 }
 
-/// What a removal does about stored objects that cannot move.
+/// A removal's policy for stored objects that cannot move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectMove {
     /// It waits.

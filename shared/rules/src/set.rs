@@ -88,7 +88,7 @@ impl CompiledRule {
 
     /// Revises the `error` of a condition, so that no call avoids a restriction by lacking a field.
     ///
-    /// What a client leaves out counts as empty. So does an unknown label, environment or country in a rule that only limits
+    /// An omitted client field counts as empty. So does an unknown label, environment or country in a rule that only limits
     /// calls. An error that remains makes a rule that denies apply.
     fn revised(&self, error: EvalError, evaluate: impl Fn(FieldFilter) -> Verdict) -> Verdict {
         let only_limits = !self.may_deny && !self.may_redirect;

@@ -258,7 +258,8 @@ impl<'a> Layout<'a> {
     fn separate(&mut self, state: &State) {
         let [a, b, c, d, x, y] = product(self.position, state.transform);
         let (last_x, last_y) = self.end.unwrap_or((f32::NAN, f32::NAN));
-        let (dx, dy) = (x - last_x, y - last_y);
+        let dx = x - last_x;
+        let dy = y - last_y;
         let along = dx.mul_add(a, dy * b) / (a.mul_add(a, b * b) * state.size);
         let aside = (dy.mul_add(a, -dx * b) / (a.mul_add(d, -b * c) * state.size)).abs();
         let error = std::mem::take(&mut self.error);

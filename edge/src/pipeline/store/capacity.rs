@@ -13,7 +13,7 @@ const MAX_RECORDS: [usize; 2] = [1_000_000, 2_000_000];
 /// The store leaves a twentieth of its disk, but at most this, to receipts and logs.
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 
-/// What is about to be stored.
+/// The kind of a pending write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Demand {
     /// A response whose request has this many bytes.

@@ -23,7 +23,7 @@ const PAGE: usize = 8_192;
 /// Tombstones of this age are fetched again, because clocks differ and a deletion takes time to arrive.
 const OVERLAP: Duration = Duration::from_secs(60);
 
-/// What has been fetched from one edge.
+/// The progress of fetching from one edge.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     /// This edge has its earlier tombstones.

@@ -92,7 +92,8 @@ impl<'a> Lookup<'a> {
 
     /// A lookup for the owner of a record, whose key may have ended.
     pub(crate) fn for_owner(store: &'a ResponseStore, owner: &ObjectOwner, residency: &Residency) -> Self {
-        let (owner, residency) = (owner.clone(), residency.clone());
+        let owner = owner.clone();
+        let residency = residency.clone();
         Self::with(store, Requester { owner, tenant_residency: residency.clone(), residency })
     }
 

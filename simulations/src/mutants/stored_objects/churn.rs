@@ -23,7 +23,7 @@ const CLIENTS: usize = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const FILES: &str = "/data/files";
 
-/// What a run includes.
+/// The options of a run.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub(super) struct Churn {
@@ -40,7 +40,7 @@ impl Churn {
         Self { has_responses: true, has_kills: true, has_bucket: false, reverts_disks: false };
 }
 
-/// What a client was told about an object.
+/// An object's state as acknowledged to a client.
 #[derive(Clone, Debug)]
 struct Promise {
     path: String,

@@ -127,7 +127,7 @@ async fn remove_given(edge: &Edge, export: &RecordExport<'_>, records: &[UsedRec
     export.remove(records).await
 }
 
-/// What a removal would have to move, except the records in a bucket, which would all have to be read.
+/// The objects that a removal must move, except the records in a bucket, which would all have to be read.
 pub(crate) async fn holdings(objects: &Arc<StoredObjects>, place: ObjectPlace) -> io::Result<Vec<Holding>> {
     let edge = &*objects.edge;
     let mut entries = ObjectStore::open(objects).await?.filter(|_entry| true);

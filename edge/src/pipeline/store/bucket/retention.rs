@@ -44,7 +44,7 @@ pub(super) struct Retention {
 #[derive(Clone, Copy, Debug, Default)]
 struct Sizes {
     listed: [u64; 2],
-    /// What this edge has written, less what it has deleted, since its own last listing.
+    /// This edge's writes, less its deletions, since its own last listing.
     added: [i64; 2],
 }
 
