@@ -64,9 +64,8 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
 use base::Only;
-use base::level::FIRST_LEVEL;
 use central_core::access::{Permission, Reach, visible_change_counts};
-use central_core::{CatalogChange, Command, CommandReply, ReplicatedState, StagedChange};
+use central_core::{CatalogChange, Command, CommandReply, StagedChange};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
@@ -245,13 +244,11 @@ impl AdminState {
         Err(AdminError::rate_limited(message).with_retry_after(seconds))
     }
 
-    /// Proposes a command. From level 2 on, a large configuration change is split into parts, so that grants can commit
+    /// Proposes a command. A large configuration change is split into parts, so that grants can commit
     /// between them and no entry outlasts a replication timeout.
     fn propose_change(&self, command: Command) -> BoxFuture<'_, Result<CommandReply, ProposeError>> {
         Box::pin(async move {
-            if self.consensus.read(ReplicatedState::level) > FIRST_LEVEL
-                && let Command::ChangeCatalog(change) = command
-            {
+            if let Command::ChangeCatalog(change) = command {
                 return self.propose_in_parts(change).await;
             }
             self.consensus.propose(command).await

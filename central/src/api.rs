@@ -159,7 +159,7 @@ pub struct ApplyRequest {
     /// The epoch that the operator planned against. The change is rejected at any other epoch.
     #[serde(default)]
     pub base: Option<Epoch>,
-    /// The values of the files' references to variables and files. Omitted if empty, for nodes of the first release.
+    /// The values of the files' references to variables and files.
     #[serde(default, skip_serializing_if = "ResolvedSecrets::is_empty")]
     pub secrets: ResolvedSecrets,
 }

@@ -8,12 +8,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::level::FIRST_LEVEL;
 use base::{Name, Only};
 use central_core::audit::{
     AuditActor, AuditCheckpoint, AuditCommand, AuditEvent, AuditHead, AuditKey, public_key,
 };
-use central_core::{Command, CredentialId, ReplicaOrigin, ReplicatedState};
+use central_core::{Command, CredentialId, ReplicaOrigin};
 use data_encoding::HEXLOWER;
 use runtime::{AbortOnDrop, Host, Lock, StopToken};
 use telemetry::metrics::AuditMetrics;
@@ -78,23 +77,13 @@ impl AuditLog {
     /// Queues the record of a refusal, a sign-in or a sensitive read. Equal events share a record. Refusals and sign-ins
     /// beyond the limits are only counted, so any caller may cause them at any rate.
     pub(crate) fn record(&self, event: AuditEvent) {
-        if self.is_enabled() {
-            self.events.lock().push(event);
-            self.queued.notify_one();
-        }
+        self.events.lock().push(event);
+        self.queued.notify_one();
     }
 
     /// Commits the record of an operation that is no command of the log, and that must not begin without its record.
     pub(crate) async fn commit(&self, event: AuditEvent) -> Result<(), ProposeError> {
-        if !self.is_enabled() {
-            return Ok(());
-        }
         self.propose(AuditCommand::Record(vec![event])).await
-    }
-
-    /// Whether the mesh's format level has an audit log.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.consensus.read(ReplicatedState::level) > FIRST_LEVEL
     }
 
     /// The audit log's extent, after the signing key has been created if there was none.
@@ -119,7 +108,7 @@ impl AuditLog {
 
     /// Seals the signing key under the newest sealing key. A new one is drawn if there is none that this node can open.
     async fn renew_key(&self) {
-        let Some(keys) = self.keys.as_ref().filter(|_keys| self.is_enabled()) else { return };
+        let Some(keys) = self.keys.as_ref() else { return };
         let current = self.consensus.read(|state| state.audit().key().cloned());
         let opened = current.as_ref().and_then(|key| self.open(key));
         if opened.is_some() && current.as_ref().is_some_and(|key| keys.is_newest(&key.sealed)) {
@@ -179,8 +168,7 @@ impl AuditLog {
                 tracing::warn!(%error, "failed to find the size of the audit records");
             }
             self.host.sleep(MAINTENANCE_INTERVAL).await;
-            let leads = self.consensus.is_leader() && self.is_enabled();
-            let leads = leads && self.consensus.read_index().await.is_ok();
+            let leads = self.consensus.is_leader() && self.consensus.read_index().await.is_ok();
             if leads {
                 Box::pin(self.renew_key()).await;
             }

@@ -26,9 +26,6 @@ use crate::usage::{ClickHouseConfig, KafkaConfig, StoreConfig, UsageRetention};
 use crate::vault::{NodeLogin, VaultConfig};
 use crate::webhooks::WebhookConfig;
 
-/// The largest valid `round_trip_ms`. The setting has no effect, and is accepted for the files of earlier releases.
-const MAX_RTT_MS: u32 = 2_000;
-
 /// Maximum time that a stopping node may wait for calls in progress: one hour.
 const MAX_DRAIN_S: u32 = 3_600;
 
@@ -176,8 +173,6 @@ table! {
     traces: nested(settings::COLLECTOR, settings::collector);
     /// The initial Raft group: an odd number of nodes. Omit it on a node that is added later.
     members: each(MEMBER, member);
-    /// Has no effect, and is accepted for the files of earlier releases.
-    _round_trip "round_trip_ms": optional(range!(u32, 1, MAX_RTT_MS, within));
     /// Graceful shutdown: time for relayed requests to finish.
     drain_s: or(range!(u32, 0, MAX_DRAIN_S, within), 120);
     /// Retention and export of usage.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Mono, Name, Only, WallMs};
+use base::{Mono, Name, Only, WallMs};
 use central_core::identities::IdentityCommand;
 use central_core::{Command, CommandReply, EdgeNode};
 
@@ -43,8 +43,8 @@ pub(crate) async fn run(mesh: StatusCollector, regions: Arc<RegionScheduler>, is
     let mut tracker = SilenceTracker::default();
     loop {
         mesh.host.sleep(INTERVAL).await;
-        let (level, edges) = mesh.consensus.read(|state| (state.level(), state.registry().edges.clone()));
-        if !Feature::Expiry.exists_at(level) || !mesh.sessions.has_quorum() {
+        let edges = mesh.consensus.read(|state| state.registry().edges.clone());
+        if !mesh.sessions.has_quorum() {
             continue;
         }
         let now = mesh.host.now();

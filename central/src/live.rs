@@ -167,7 +167,6 @@ impl LiveView {
         let directory = self.status.links.endpoint().directory().current();
         MeshSnapshot {
             problems,
-            level: consensus.read(ReplicatedState::level),
             nodes: nodes.iter().map(|node| (node.name.clone(), node.clone())).collect(),
             awaited_edges: consensus.read(|state| state.ledger().awaited_edges().iter().cloned().collect()),
             certificates: crate::acme::status_rows(&consensus.read(ReplicatedState::acme), at),

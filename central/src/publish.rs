@@ -250,8 +250,7 @@ async fn confirm_loop(
 /// provider.
 async fn confirm(consensus: &Consensus, published: &mut watch::Receiver<Stamp>) -> Option<Stamp> {
     consensus.read_index().await.ok()?;
-    let newest =
-        consensus.read(|state| (!state.registry().members.is_empty()).then(|| state.newest_stamp()))?;
+    let newest = consensus.read(|state| state.is_ready().then(|| state.newest_stamp()))?;
     published.wait_for(|published| *published >= newest).await.ok()?;
     Some(newest)
 }

@@ -17,7 +17,6 @@ mod update;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::level::FIRST_LEVEL;
 use base::{Epoch, Name, Only, Stamp};
 use central_core::ReplicatedState;
 use runtime::{Host, Lock, StopToken};
@@ -121,8 +120,7 @@ impl EdgeSessions {
     /// Announces the mesh's format level to the edges attached here, and ends the sessions of those that do not support it.
     pub(crate) fn level_raised(&self, level: u16) {
         self.shared.host.formats().raise(level);
-        if level > FIRST_LEVEL
-            && let Some(announcement) = encoded(&ToEdge::Level(Only(level)))
+        if let Some(announcement) = encoded(&ToEdge::Level(Only(level)))
             && let Some(refusal) = encoded(&unavailable(&too_old(level)))
         {
             self.shared.table.lock().level_raised(level, &announcement, &refusal);
@@ -168,7 +166,7 @@ impl EdgeSessions {
     pub(crate) fn published(&self, stamp: Stamp, from: Epoch, epoch: Epoch, changes: Vec<Change>) {
         let (catalog, whole_stamp) =
             self.shared.consensus.read(|state| (state.shared_catalog(), state.catalog_stamp()));
-        let result = (whole_stamp == stamp).then(|| Arc::clone(&catalog));
+        let result = Arc::clone(&catalog);
         let delta =
             ConfigDelta { stamp, from, epoch, steps: vec![Arc::new(changes)], minted: Vec::new(), result };
         self.shared.table.lock().published(&delta, &ConfigUpdate::Whole(catalog, whole_stamp));
@@ -262,14 +260,7 @@ fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option
         Some((from, steps, minted)) => {
             let steps = if base::mutant!(RevocationLost) { Vec::new() } else { steps };
             let minted = if base::mutant!(MintedChangesLost) { Vec::new() } else { minted };
-            Some(ConfigUpdate::Delta(ConfigDelta {
-                stamp,
-                from,
-                epoch,
-                steps,
-                minted,
-                result: Some(catalog),
-            }))
+            Some(ConfigUpdate::Delta(ConfigDelta { stamp, from, epoch, steps, minted, result: catalog }))
         }
         None => Some(ConfigUpdate::Whole(catalog, stamp)),
     }

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::level::FIRST_LEVEL;
 use base::{Epoch, ModelName, Name, RegionName, Revision, Role, Stamp};
 use central_core::ledger::LedgerRow;
 use central_core::{EdgeNode, ReplicatedState};
@@ -68,7 +67,7 @@ struct NodeView {
     edges: Vec<EdgeView>,
     links: Vec<(Name, u32)>,
     keys: Vec<KeyView>,
-    /// Sent in a frame after the view, which older builds do not read.
+    /// Sent in a frame after the view.
     #[serde(skip)]
     findings: OwnFindings,
 }
@@ -102,11 +101,10 @@ struct EdgeView {
     edge: Name,
     epoch: Option<Epoch>,
     health: EdgeHealth,
-    /// Sent in a frame after the view, which older builds do not read.
+    /// Sent in a frame after the view.
     #[serde(skip)]
     missing: Vec<MissingTokenizer>,
-    /// The newest format level that the edge supports. Sent in a later frame, like `missing`; 0 from a node that does
-    /// not report it.
+    /// The newest format level that the edge supports. Sent in a later frame, like `missing`.
     #[serde(skip)]
     supported: u16,
     /// The last change of the configuration that the edge has applied. Sent in a later frame, like `missing`.
@@ -180,28 +178,16 @@ impl StatusCollector {
             let (mut sender, mut receiver) = connection.open(StreamPurpose::Status).await?;
             sender.finish()?;
             let mut view = receiver.expect::<NodeView>(FrameKind::RPC_REPLY).await?;
-            // Older builds send no further frames.
-            if let Some(frame) = receiver.recv().await? {
-                let mut missing: MissingTokenizersByEdge = frame.decode()?;
-                for edge in &mut view.edges {
-                    edge.missing = missing.remove(&edge.edge).unwrap_or_default();
-                }
+            let mut missing: MissingTokenizersByEdge = receiver.expect(FrameKind::RPC_REPLY).await?;
+            let supported: SupportedLevels = receiver.expect(FrameKind::RPC_REPLY).await?;
+            let stamps: AppliedStamps = receiver.expect(FrameKind::RPC_REPLY).await?;
+            for edge in &mut view.edges {
+                edge.missing = missing.remove(&edge.edge).unwrap_or_default();
+                edge.supported = supported.get(&edge.edge).copied().unwrap_or_default();
+                edge.stamp = stamps.get(&edge.edge).copied();
             }
-            if let Some(frame) = receiver.recv().await? {
-                let supported: SupportedLevels = frame.decode()?;
-                for edge in &mut view.edges {
-                    edge.supported = supported.get(&edge.edge).copied().unwrap_or_default();
-                }
-            }
-            if let Some(frame) = receiver.recv().await? {
-                let stamps: AppliedStamps = frame.decode()?;
-                for edge in &mut view.edges {
-                    edge.stamp = stamps.get(&edge.edge).copied();
-                }
-            }
-            if let Some(frame) = receiver.recv().await? {
-                view.findings = serde_json::from_str(&frame.decode::<String>()?).unwrap_or_default();
-            }
+            let findings: String = receiver.expect(FrameKind::RPC_REPLY).await?;
+            view.findings = serde_json::from_str(&findings).unwrap_or_default();
             Ok::<_, MeshError>(view)
         };
         match self.host.timeout(STATUS_TIMEOUT, exchange).await {
@@ -342,7 +328,7 @@ impl StatusCollector {
             members.iter().map(|member| async move { (member, self.fetch_view(&member.node).await) });
         let level_blocker = |(member, view): (&MemberStatus, Option<NodeView>)| match view {
             Some(view) if view.level >= level => {
-                let older = view.edges.iter().find(|edge| edge.supported.max(FIRST_LEVEL) < level)?;
+                let older = view.edges.iter().find(|edge| edge.supported < level)?;
                 Some(format!("{} knows only level {}; upgrade it first", older.edge, older.supported))
             }
             Some(view) => {

@@ -4,7 +4,7 @@ pub(crate) mod schedule;
 
 use std::time::Duration;
 
-use base::{Feature, ModelName, Name, NanoUsd, Only, Role};
+use base::{ModelName, Name, NanoUsd, Only, Role};
 use central_core::verification::{ModelFingerprint, VerificationRun};
 use central_core::{Command, CommandRejection, CommandReply};
 use mesh::PeerLinks;
@@ -56,11 +56,7 @@ impl Verifier {
         &self,
         wanted: &api::VerifyRequest,
     ) -> Result<api::VerifyResponse, VerifyError> {
-        let (catalog, nodes, level) =
-            self.consensus.read(|state| (state.shared_catalog(), state.nodes(), state.level()));
-        if !Feature::Verification.exists_at(level) {
-            return Err(VerifyError::Refused(Feature::Verification.upgrade_message("verification")));
-        }
+        let (catalog, nodes) = self.consensus.read(|state| (state.shared_catalog(), state.nodes()));
         let prefixed = with_prefix(&catalog, &wanted.model);
         let (model, name) = resolve(&catalog, prefixed.as_ref().unwrap_or(&wanted.model))?;
         let max_cost = wanted.max_cost.or(model.policy.verification.max_cost).unwrap_or(DEFAULT_MAX_COST);

@@ -241,17 +241,9 @@ impl Budgets {
         amounts: &[(BudgetId, Amount)],
         queue: Duration,
     ) -> Result<Hold, BudgetError> {
-        if !(self.shared.rates.has_any(amounts.iter().map(|(budget, _amount)| *budget))
-            && self.shares_rates())
-        {
-            match self.take_credit(&identity.tenant, amounts, queue).await {
-                Err(BudgetError::Unavailable { budget })
-                    if self.shared.rates.has_any([budget].into_iter()) => {}
-                taken => {
-                    return taken
-                        .map(|(held, waited)| Hold::new(self.clone(), request, identity, held, waited));
-                }
-            }
+        if !self.shared.rates.has_any(amounts.iter().map(|(budget, _amount)| *budget)) {
+            let (held, waited) = self.take_credit(&identity.tenant, amounts, queue).await?;
+            return Ok(Hold::new(self.clone(), request, identity, held, waited));
         }
         // A call that waits for credit must not occupy a rate meanwhile.
         let (rates, others): (Vec<_>, Vec<_>) = amounts

@@ -147,7 +147,7 @@ pub fn resolve(
     let problems =
         problems.chain(mistakes::problems(current, &next)).chain(rollouts::catalog::problems(current, &next));
     let problems = problems.chain(content::problems(current, &next));
-    let problems = problems.chain(facts::problems(current, &next, context.level));
+    let problems = problems.chain(facts::problems(current, &next));
     let located = problems.map(|problem| parsed.locate(&mistakes::with_missing_price(problem, &next)));
     let faults: Vec<SettingError> = refusals.into_iter().chain(located).collect();
     let has_models = parsed.owners.keys().any(|id| matches!(id, ObjectId::Model(_) | ObjectId::Provider(_)));
@@ -170,7 +170,7 @@ pub fn resolve(
         plan.notes.extend(names::notes(current, &next));
     }
     if (has_models || changes.is_empty()) && faults.is_empty() {
-        plan.notes.extend(facts::newer_note(&next, context.level));
+        plan.notes.extend(facts::newer_note(&next));
     }
     if changes.is_empty() && faults.is_empty() {
         plan.notes.extend(destinations::notes(&next, &named));
@@ -218,7 +218,7 @@ fn empty_input(parsed: &ParsedConfig) -> Vec<SettingError> {
 
 /// The errors of pruning tenants and apps at a level at which their content would not return with them.
 fn unprotected_owners(current: &Catalog, next: &Catalog, level: u16) -> Vec<SettingError> {
-    if Feature::ObjectRetention.exists_at(level) || !Feature::TenantGenerations.exists_at(level) {
+    if Feature::ObjectRetention.exists_at(level) {
         return Vec::new();
     }
     let error = |owner: String| {
@@ -252,7 +252,7 @@ fn merged(current: &Catalog, parsed: &mut ParsedConfig, prune: bool, context: &P
         next.apply(Change::Put(object));
     }
     facts::fill(&mut next, current, parsed, context);
-    names::keep(&mut next, current, context.level);
+    names::keep(&mut next, current);
     next.keep_placed(current);
     rollouts::catalog::carry_over(&mut next, current, |_all| true);
     crate::verification::keep_results(&mut next, current);
@@ -288,7 +288,7 @@ fn steps(
     changes: &[Change],
     current: &Catalog,
     next: &Catalog,
-    PlanContext { regions, level, .. }: &PlanContext,
+    PlanContext { regions, .. }: &PlanContext,
     consistent: bool,
 ) -> Vec<PlanStep> {
     let removed = changes.iter().filter_map(|change| match change {
@@ -305,7 +305,7 @@ fn steps(
             step.fields.extend(owners::field(&object.id(), current, next));
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
             if let CatalogObject::Budget(budget) = object {
-                step.warnings.extend(crate::catalog::budget_edits::warning(current, (next, budget), *level));
+                step.warnings.extend(crate::catalog::budget_edits::warning(current, (next, budget)));
             }
             step.warnings.extend(mistakes::warnings(object));
             step.warnings.extend(shadow::warnings(object, next));

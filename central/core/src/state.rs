@@ -23,7 +23,7 @@ mod usage_store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::level::FIRST_LEVEL;
+use base::level::{FIRST_LEVEL, MIN_LEVEL};
 use base::{
     BudgetId, Epoch, Era, Feature, Name, Only, Revision, Role, SharedMap, Since, Stamp, Unit, WallMs,
 };
@@ -345,6 +345,11 @@ impl ReplicatedState {
     #[must_use]
     pub fn level(&self) -> u16 {
         self.level.max(FIRST_LEVEL)
+    }
+
+    /// Whether a leader has raised the format level to one that nodes run at, and has recorded the members.
+    pub fn is_ready(&self) -> bool {
+        self.level >= MIN_LEVEL && !self.registry.members.is_empty()
     }
 
     /// Whether the mesh's format level has `feature`.

@@ -188,8 +188,6 @@ impl ObjectSource {
 /// The settings of [`read_with`].
 #[derive(Clone, Copy, Debug)]
 pub struct ReadOptions<'a> {
-    /// The format level of the mesh.
-    pub level: u16,
     /// The values of the files' secret references.
     pub secrets: &'a ResolvedSecrets,
     /// Whether a reference without a value gets a stand-in, instead of an error. An existing key then keeps its secret;
@@ -210,25 +208,11 @@ pub fn read(
     revoked: &dyn RevokedSecrets,
     hash: &dyn Fn(&[u8]) -> KeyHash,
 ) -> Result<ParsedConfig, Vec<SettingError>> {
-    read_at(wire::LEVEL, sources, current, revoked, hash)
-}
-
-/// As [`read`], for a mesh at format `level`: presets give only the fields that this level can store.
-///
-/// # Errors
-/// Every [`SettingError`] of every file.
-pub fn read_at(
-    level: u16,
-    sources: &[SourceFile],
-    current: &Catalog,
-    revoked: &dyn RevokedSecrets,
-    hash: &dyn Fn(&[u8]) -> KeyHash,
-) -> Result<ParsedConfig, Vec<SettingError>> {
-    let options = ReadOptions { level, secrets: &ResolvedSecrets::default(), allow_unresolved: false };
+    let options = ReadOptions { secrets: &ResolvedSecrets::default(), allow_unresolved: false };
     read_with(options, sources, current, revoked, hash)
 }
 
-/// As [`read_at`], with the values of secret references.
+/// As [`read`], with the values of secret references.
 ///
 /// # Errors
 /// Every [`SettingError`] of every file.
@@ -241,8 +225,7 @@ pub fn read_with(
 ) -> Result<ParsedConfig, Vec<SettingError>> {
     let files: Vec<_> = sources.iter().map(documents).collect();
     let all = files.iter().flatten().flatten();
-    let dialects =
-        all.flat_map(|file| defaults::provider_dialects(&file.node(), options.level)).collect_map();
+    let dialects = all.flat_map(|file| defaults::provider_dialects(&file.node())).collect_map();
     let parsed = ParsedConfig::default();
     let faults = Vec::new();
     let mut reader = ConfigReader { options, dialects, current, revoked, hash, parsed, faults };
@@ -315,8 +298,6 @@ type ReadObject = fn(&mut FieldReader<'_, '_>, &mut ReadContext<'_>) -> Option<C
 
 /// The inputs and side outputs of parsing one object.
 struct ReadContext<'a> {
-    /// The format level of the mesh.
-    level: u16,
     current: &'a Catalog,
     revoked: &'a dyn RevokedSecrets,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
@@ -378,7 +359,7 @@ impl ConfigReader<'_> {
             for (kind, items) in lists {
                 let (_keys, read) = declaration(kind);
                 for item in items {
-                    let expanded = match presets::expand(kind.list_name(), &item, self.options.level) {
+                    let expanded = match presets::expand(kind.list_name(), &item) {
                         Ok(Cow::Borrowed(_as_written)) => None,
                         Ok(Cow::Owned(value)) => Some(Arc::new(value)),
                         Err(fault) => {
@@ -404,7 +385,6 @@ impl ConfigReader<'_> {
     ) {
         let Some(mut fields) = FieldReader::open(item, faults) else { return };
         let mut context = ReadContext {
-            level: self.options.level,
             current: self.current,
             revoked: self.revoked,
             hash: self.hash,

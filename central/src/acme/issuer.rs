@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Mono, Name, Only, WallMs};
+use base::{Mono, Name, Only, WallMs};
 use central_core::acme::{AcmeAccount, AcmeChange, AcmeCommand, AcmeState, IssuedChain, ManagedCertificate};
 use central_core::{Command, CommandReply, CredentialId, ReplicatedState, SealedSecret};
 use egress::UpstreamTls;
@@ -94,7 +94,6 @@ impl CertificateIssuer {
     }
 
     async fn lead(&mut self) -> Result<!, OrderError> {
-        self.wait_for_level().await;
         self.state = AcmeState::clone(&self.consensus.read(ReplicatedState::acme));
         self.reconcile().await?;
         let reports_from = self.host.now() + SUBSCRIBE_GRACE;
@@ -112,20 +111,6 @@ impl CertificateIssuer {
                 } else {
                     self.attempt(name).await?;
                 }
-            }
-            self.host.sleep(CHECK_INTERVAL).await;
-        }
-    }
-
-    async fn wait_for_level(&self) {
-        let started = self.host.now();
-        let mut warned = false;
-        while !self.consensus.read(|state| state.supports(Feature::Acme)) {
-            // A new mesh raises its level just after its first election.
-            if self.host.now().since(started) >= SUBSCRIBE_GRACE && !std::mem::replace(&mut warned, true) {
-                tracing::warn!(
-                    "ACME needs format level 2; upgrade every node, then run `portolan nodes level 2`"
-                );
             }
             self.host.sleep(CHECK_INTERVAL).await;
         }

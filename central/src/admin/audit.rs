@@ -27,7 +27,7 @@ use super::usage::parse_time;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::api;
 use crate::audit::query::AuditFilter;
-use crate::consensus::{AuditScope, ProposeError};
+use crate::consensus::AuditScope;
 
 /// The paths whose successful `GET` is recorded, with the action.
 const SENSITIVE_READS: [(&str, &str); 2] =
@@ -163,13 +163,13 @@ async fn list(
         until: take_time(&mut query, "until", now)?,
     };
     query.finish()?;
-    admin.read_audit_index().await?;
+    admin.consensus.read_index_for_change().await?;
     admin.audit.page(&filter, cursor, limit).await.map(Json).map_err(|error| unreadable(&error))
 }
 
 async fn checkpoint(State(admin): SharedState, Extension(by): ActorExtension) -> ApiResult<AuditCheckpoint> {
     require_mesh_wide(&by)?;
-    admin.read_audit_index().await?;
+    admin.consensus.read_index_for_change().await?;
     Ok(Json(admin.audit.sign(admin.audit.signable_head().await)))
 }
 
@@ -183,7 +183,7 @@ async fn export(
     let mut query = QueryReader::new(pairs)?;
     let format: api::AuditFormat = take_word(&mut query, "format")?.unwrap_or_default();
     query.finish()?;
-    admin.read_audit_index().await?;
+    admin.consensus.read_index_for_change().await?;
     let head = admin.audit.signable_head().await;
     if admin.consensus.is_audit_store_behind(head.size).await {
         let why = "this node is still fetching audit records from other members; retry, or use another central node";
@@ -236,15 +236,6 @@ fn unreadable(error: &io::Error) -> AdminError {
 }
 
 impl AdminState {
-    /// Waits until this node has the record of every acknowledged change.
-    async fn read_audit_index(&self) -> Result<(), AdminError> {
-        self.consensus.read_index_for_change().await?;
-        match self.audit.is_enabled() {
-            true => Ok(()),
-            false => Err(ProposeError::Level { required: 2, in_force: 1 }.into()),
-        }
-    }
-
     /// Commits the author of a change of membership before it is attempted, because Raft's own entries cannot name one.
     pub(super) async fn announce_member_change(&self, action: &str, target: &str) -> Result<(), AdminError> {
         let Some(event) = request_event(action, target) else { return Ok(()) };

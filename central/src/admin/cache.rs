@@ -32,7 +32,7 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn counts(State(admin): SharedState) -> ApiResult<api::CacheResponse> {
-    let _permit = admin.begin_fan_out("the cache")?;
+    let _permit = admin.begin_fan_out()?;
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     let mut routes = BTreeMap::new();
     let mut edges = Vec::new();

@@ -84,7 +84,7 @@ async fn start(
     admin.consensus.read_index().await?;
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     check(&request, &catalog).map_err(AdminError::unprocessable)?;
-    let _permit = admin.begin_fan_out("a capture")?;
+    let _permit = admin.begin_fan_out()?;
     let id = format!("cap-{:012x}", admin.host.random_u64() >> 16);
     let spec = CaptureSpec {
         id: id.parse().map_err(|error: base::IdError| AdminError::internal(error.to_string()))?,
@@ -133,7 +133,7 @@ fn check(request: &api::StartCaptureRequest, catalog: &Catalog) -> Result<(), St
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<api::CapturesResponse> {
-    let _permit = admin.begin_fan_out("a capture")?;
+    let _permit = admin.begin_fan_out()?;
     let NodeReplies { captures, unresponsive, .. } = admin.send_capture_command(&CaptureCommand::List).await;
     let mut captures: Vec<_> = captures.into_values().collect();
     captures.sort_by_key(|capture| std::cmp::Reverse(capture.spec.started));
@@ -189,7 +189,7 @@ impl AdminState {
         id: &Name,
         command: CaptureCommand,
     ) -> Result<api::CaptureResponse, AdminError> {
-        let _permit = self.begin_fan_out("a capture")?;
+        let _permit = self.begin_fan_out()?;
         self.send_capture_command(&command).await.into_response(id.as_str())
     }
 

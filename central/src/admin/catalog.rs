@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use base::KeyHash;
 use bytes::Bytes;
 use central_core::access::{Denial, Permission};
-use central_core::catalog::limits::{check_change, check_size};
+use central_core::catalog::limits::check_size;
 use central_core::plan::{ChangePlan, PlanContext, ResolvedChange, resolve};
 use central_core::yaml::{self, PlainCredential, ReadOptions};
 use central_core::{CatalogChange, Command, CredentialId, SealedSecret};
@@ -179,10 +179,9 @@ impl AdminState {
         let request = Arc::clone(request);
         let current = Arc::clone(current);
         let hosts = Arc::clone(&self.allowed_hosts);
-        let (revoked, known, level) =
-            self.consensus.read(|state| (state.revoked(), known(state), state.level()));
+        let (revoked, known) = self.consensus.read(|state| (state.revoked(), known(state)));
         self.compute(move || -> Result<ResolveResult, AdminError> {
-            let options = ReadOptions { level, secrets: &request.secrets, allow_unresolved: false };
+            let options = ReadOptions { secrets: &request.secrets, allow_unresolved: false };
             let mut parsed = match yaml::read_with(options, &request.files, &visible, &revoked, &sha256) {
                 Ok(parsed) => parsed,
                 Err(faults) => return Ok(Err(faults)),
@@ -201,7 +200,7 @@ impl AdminState {
                 reviewed => reviewed?,
             }
             resolved.faults.extend(unlisted);
-            let too_large = check_size(&known.indexed, &resolved.next, level).err();
+            let too_large = check_size(&known.indexed, &resolved.next).err();
             resolved.faults.extend(too_large.map(|error| SettingError::unplaced(error.to_string())));
             Ok(Ok(resolved))
         })
@@ -235,12 +234,9 @@ impl AdminState {
                 by: by.name.clone(),
                 note: request.note.clone(),
             };
-            let level = self.consensus.read(central_core::ReplicatedState::level);
             let next = resolved.next;
             self.compute(move || {
                 plan.notes.extend(super::rollback::wider_access_note(&current, &next));
-                drop(next);
-                check_change(&change, level)?;
                 Ok(ChangeStep::Propose(Command::ChangeCatalog(change), plan.to_string()))
             })
             .await?

@@ -53,7 +53,7 @@ async fn read(
 ) -> ApiResult<api::ContentLogResponse> {
     admin.check_log_region(&admin.logged_tenant(&by, &tenant).await?)?;
     let query = parse_query(tenant, pairs, admin.host.wall())?;
-    let _permit = admin.begin_fan_out("a content log")?;
+    let _permit = admin.begin_fan_out()?;
     let target = query.request.map_or_else(|| query.tenant.to_string(), |request| request.to_string());
     admin
         .audit
@@ -72,7 +72,7 @@ async fn delete(
     PathParams(tenant): PathParams<TenantName>,
 ) -> ApiResult<api::DeletedContentLog> {
     admin.logged_tenant(&by, &tenant).await?;
-    let _permit = admin.begin_fan_out("a content log")?;
+    let _permit = admin.begin_fan_out()?;
     admin
         .audit
         .commit(tenant_event(AuditCategory::Change, "content.delete", &tenant)?.with_target(tenant.as_str()))

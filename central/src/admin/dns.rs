@@ -34,7 +34,7 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn status(State(admin): SharedState) -> ApiResult<DnsResponse> {
-    let _permit = admin.begin_fan_out("DNS")?;
+    let _permit = admin.begin_fan_out()?;
     let mut response = DnsResponse::default();
     let mut reports = Reports::new();
     let query = EdgeQuery::Dns;

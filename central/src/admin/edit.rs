@@ -7,11 +7,10 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use central_core::access::Permission;
-use central_core::catalog::limits::check_change;
 use central_core::plan::ResolvedChange;
 use central_core::plan::edit::{self, Assignment, LookupError};
 use central_core::yaml::{ResolvedSecrets, SourceFile};
-use central_core::{CatalogChange, Command, ReplicatedState};
+use central_core::{CatalogChange, Command};
 use settings::SettingError;
 use wire::catalog::{Catalog, ObjectId, Owner};
 
@@ -193,7 +192,6 @@ impl AdminState {
         let note = request.note.clone().unwrap_or_default();
         let change =
             CatalogChange { base: plan.base, changes, credentials: Vec::new(), by: by.name.clone(), note };
-        check_change(&change, self.consensus.read(ReplicatedState::level))?;
         Ok(if request.dry_run {
             ChangeStep::Unchanged(plan.to_string())
         } else {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::{Feature, Name, Role};
+use base::{Name, Role};
 use central_core::ReplicatedState;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use mesh::MeshError;
@@ -25,11 +25,8 @@ const MAX_CONCURRENT_NODES: usize = 64;
 const EDGE_QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl AdminState {
-    /// Admits an admin request that queries other nodes. `subject` names it in the error.
-    pub(super) fn begin_fan_out(&self, subject: &str) -> Result<SemaphorePermit<'_>, AdminError> {
-        if !self.consensus.read(|state| state.supports(Feature::NodeQueries)) {
-            return Err(AdminError::conflict(Feature::NodeQueries.upgrade_message(subject)));
-        }
+    /// Admits an admin request that queries other nodes.
+    pub(super) fn begin_fan_out(&self) -> Result<SemaphorePermit<'_>, AdminError> {
         self.fan_outs.try_acquire().map_err(|_full| {
             let why = format!("this node already runs {MAX_FAN_OUTS} searches; try again shortly");
             AdminError::rate_limited(why).with_retry_after(1)

@@ -22,7 +22,7 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn results(State(admin): SharedState) -> ApiResult<api::GuardrailsResponse> {
-    let _permit = admin.begin_fan_out("a guardrail")?;
+    let _permit = admin.begin_fan_out()?;
     let mut sums = zero_counts(&admin.consensus.read(ReplicatedState::shared_catalog));
     let querying = admin.query_edges(&EdgeQuery::Guardrails, |_node, counts: Vec<GuardrailCounts>| {
         for more in counts {

@@ -9,7 +9,7 @@ use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
 use axum::{Extension, Router};
-use base::{Feature, KeyHash, Name, Only, RegionName, Role, WallMs};
+use base::{KeyHash, Name, Only, RegionName, Role, WallMs};
 use central_core::access::Permission;
 use central_core::audit::{AuditActor, AuditEvent};
 use central_core::identities::{IdentityCommand, IdentityRejection, TokenRecord, TokenTerms};
@@ -246,7 +246,7 @@ impl AdminState {
         request: api::TokenRequest,
         by: &Actor,
     ) -> Result<api::CreatedToken, AdminError> {
-        let invitation = if request.machine { Some(self.invite_machine(&request).await?) } else { None };
+        let invitation = if request.machine { Some(self.invite_machine(&request)?) } else { None };
         let api::TokenRequest { role, region, name, ttl_s, uses, machine } = request;
         let uses = if machine && role == Role::Central { Some(1) } else { uses };
         let ttl_s = seconds_within("a token's lifetime", ttl_s, &TTL_S)?;
@@ -285,10 +285,7 @@ impl AdminState {
     }
 
     /// Checks a request for a machine's token, and returns what the token tells the machine.
-    async fn invite_machine(&self, request: &api::TokenRequest) -> Result<MachineInvitation, AdminError> {
-        if !self.read_current(|state| state.supports(Feature::Machines)).await? {
-            return Err(AdminError::conflict(Feature::Machines.upgrade_message("joining a machine")));
-        }
+    fn invite_machine(&self, request: &api::TokenRequest) -> Result<MachineInvitation, AdminError> {
         if request.name.is_some() {
             return Err(AdminError::unprocessable("central names the machines that join; leave out `name`"));
         }

@@ -38,8 +38,7 @@ async fn epoch(
     admin.consensus.read_index().await?;
     let (history, current, revoked) =
         admin.consensus.read(|state| (state.history().clone(), state.shared_catalog(), state.revoked()));
-    let level = admin.consensus.read(ReplicatedState::level);
-    let found = admin.compute(move || compare(&history, &current, &revoked, Epoch(number), level)).await?;
+    let found = admin.compute(move || compare(&history, &current, &revoked, Epoch(number))).await?;
     found.map(Json).ok_or_else(|| {
         AdminError::not_found(format!(
             "epoch {number} is not retained; `portolan config history` lists those that are"
@@ -53,14 +52,13 @@ fn compare(
     current: &Catalog,
     revoked: &RevocationList,
     epoch: Epoch,
-    level: u16,
 ) -> Option<api::EpochResponse> {
     history.records().find(|record| record.epoch == epoch)?;
     let mut before = history.content(current, Epoch(epoch.0.checked_sub(1)?))?;
     let changes = CatalogDiff::between(&before, &history.content(current, epoch)?);
 
     // A rollback keeps withdrawn access, revocations and the state that no file sets.
-    access::keep_minted_owners(&mut before, current, level);
+    access::keep_minted_owners(&mut before, current);
     access::keep_withdrawn(&mut before, current, history);
     for change in current.changes_to(&before) {
         if let Change::Put(CatalogObject::Key(mut key)) = change

@@ -12,7 +12,7 @@ use base::{Name, WallMs};
 use central_core::access::Permission;
 use central_core::catalog::limits::check_size;
 use central_core::keys::{self, KeyDefinition, Rotation, TenantDefinition};
-use central_core::{CatalogChange, Command, ReplicatedState};
+use central_core::{CatalogChange, Command};
 use runtime::Lock;
 use serde_json::{Map, Value, json};
 use settings::{SettingError, redact};
@@ -115,10 +115,9 @@ impl AdminState {
                 None => {
                     let record = MintRecord { at: now, by: by.name.clone(), request: digest };
                     let changes = keys::mint(current, &definition(request, record)?, secret.stored());
-                    let level = self.consensus.read(ReplicatedState::level);
                     let tenant = request.new_tenant.as_ref().map(tenant_definition);
                     let changes = changes.and_then(|minted| {
-                        keys::with_owners(current, (&request.tenant, &app), tenant, minted, level)
+                        keys::with_owners(current, (&request.tenant, &app), tenant, minted)
                     });
                     changes.map(Some).map_err(|faults| AdminError::invalid("no key was created:", faults))
                 }
@@ -235,12 +234,12 @@ impl AdminState {
             return Ok((ChangeStep::Unchanged(String::new()), current.clone()));
         };
         let next = keys::applied(current, &changes);
-        let (known, level) = self.consensus.read(|state| (state.indexed_catalog().clone(), state.level()));
+        let known = self.consensus.read(|state| state.indexed_catalog().clone());
         let indexed = known.with_changed_keys(next.clone()).map_err(|problems| {
             let faults = problems.iter().map(|problem| SettingError::unplaced(redact(&problem.to_string())));
             AdminError::invalid("nothing was changed:", faults.collect())
         })?;
-        check_size(&known, &indexed, level)?;
+        check_size(&known, &indexed)?;
         let base = current.epoch;
         let by = by.name.clone();
         // Only a change that begins with a new tenant or app is an epoch, and keeps its note.

@@ -54,7 +54,7 @@ async fn servers(
     if server.is_some() && views.is_empty() {
         return Err(AdminError::not_found(NO_SERVER));
     }
-    let _permit = admin.begin_fan_out("an MCP server")?;
+    let _permit = admin.begin_fan_out()?;
     let query = EdgeQuery::Mcp(McpStatusQuery { server, epoch: catalog.epoch, refresh });
     let querying = admin.query_edges(&query, |node, status: McpStatus| {
         for server in status.servers {

@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
-use base::{Feature, Name, RegionName, Role};
+use base::{Name, RegionName, Role};
 use central_core::ReplicatedState;
 use central_core::access::Permission;
 use central_core::audit::{AuditCategory, AuditEvent};
@@ -227,9 +227,6 @@ impl AdminState {
         key: &Key,
         only: Option<&Name>,
     ) -> Result<Vec<NodeAddr>, AdminError> {
-        if !self.consensus.read(|state| state.supports(Feature::Playground)) {
-            return Err(AdminError::conflict(Feature::Playground.upgrade_message("the playground")));
-        }
         let mut edges = self.consensus.read(ReplicatedState::nodes);
         edges.retain(|node| node.role == Role::Edge && only.is_none_or(|only| node.name == *only));
         if edges.is_empty() {

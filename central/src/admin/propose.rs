@@ -82,9 +82,6 @@ impl AdminState {
                     if keys::personal::is_removal(&current, &change.changes));
                 let admitted = if is_removal { Ok(()) } else { self.check_epoch_rate(by, &current).await };
                 admitted.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
-                // Such a token is refused only while no tenant has the name, which this change may end.
-                let revoked = self.revoke_orphaned_tokens().await;
-                revoked.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
             }
             let started = self.host.now();
             match self.propose_change(command).await {

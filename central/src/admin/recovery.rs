@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Era, Feature, Name, Role};
+use base::{Era, Name, Role};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Principal};
 use central_core::removal::NodeSet;
@@ -62,11 +62,7 @@ impl AdminState {
                 "lost: at most {MAX_LOST_NAMES} names are allowed"
             )));
         }
-        if !self.consensus.read(|state| state.supports(Feature::Machines)) {
-            let why = Feature::Machines.upgrade_message("a recovery");
-            return Err(refusal(&format!("{why}. Without a majority, restore a `portolan backup --local`")));
-        }
-        let _permit = self.begin_fan_out("a recovery")?;
+        let _permit = self.begin_fan_out()?;
         let survey = self.consensus.survey_members().await.map_err(|evidence| needless(&evidence))?;
         let mut answers = self.survey_edges(self.edge_nodes()).await;
         // Sessions outlast the majority for a moment.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Feature, Only, RegionName};
+use base::{Only, RegionName};
 use central_core::access::Permission;
 use central_core::catalog::rename::RegionRename;
 use central_core::regions::{LatchCause, Rollout, SteerCommand};
@@ -163,9 +163,6 @@ impl AdminState {
         let text = format!("region {from} has the name {to}");
         if from == to || self.consensus.read(|state| state.renamed_regions().get(from) == Some(to)) {
             return Ok(ChangeStep::Unchanged(text));
-        }
-        if !self.consensus.read(|state| state.supports(Feature::RegionRename)) {
-            return Err(AdminError::conflict(Feature::RegionRename.upgrade_message("renaming a region")));
         }
         // An edge that still has the old name would delete the content that its region may no longer keep.
         if self.regions.reports.lock().reporting(self.host.now()) > 0 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Feature, Name, Only, RegionName, Role};
+use base::{Name, Only, RegionName, Role};
 use central_core::access::Permission;
 use central_core::regions::SteerCommand;
 use central_core::removal::{MemberStep, NodeSet, Removal, RemovalCommand, stranded_calls};
@@ -79,11 +79,6 @@ fn resolve(
     request: &api::RemovalRequest,
     node: Name,
 ) -> Result<(api::RemovalResponse, NodeSet), AdminError> {
-    if !state.supports(Feature::Machines) {
-        return Err(AdminError::conflict(
-            Feature::Machines.upgrade_message("removing a machine or a region"),
-        ));
-    }
     let regions = state.node_regions();
     let (target, mut nodes) = match (&request.machine, &request.region) {
         (Some(machine), None) => (format!("machine {machine}"), state.machine_nodes(machine)),

@@ -39,8 +39,6 @@ const RECEIPTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The range of a search without `from`, in milliseconds.
 const DEFAULT_RANGE_MS: u64 = 3_600_000;
 
-const FEATURE: &str = "the request search";
-
 pub(super) fn routes(routes: &mut Routes) {
     const TIME: &str = "Unix milliseconds, an RFC 3339 time, or an age such as `15m`";
     routes
@@ -103,7 +101,7 @@ async fn search_sources(
     reach: &Reach,
     now: WallMs,
 ) -> Result<api::RequestsResponse, AdminError> {
-    let _permit = admin.begin_fan_out(FEATURE)?;
+    let _permit = admin.begin_fan_out()?;
     // One more row shows whether there is another page.
     let sought = SearchQuery { limit: query.limit + 1, ..query.clone() };
     let sent = RecentQuery::Search(sought.clone());

@@ -7,7 +7,6 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use central_core::access::{self, Permission, RevocationContext};
-use central_core::catalog::limits::check_change;
 use central_core::yaml::{self, ReadOptions, ResolvedSecrets};
 use central_core::{CatalogChange, Command};
 use wire::catalog::Catalog;
@@ -82,7 +81,7 @@ impl AdminState {
         self.compute(move || {
             // Neither a secret that was revoked since nor a malformed one may hide the other objects.
             let read = |secrets: &ResolvedSecrets| {
-                let options = ReadOptions { level, secrets, allow_unresolved: true };
+                let options = ReadOptions { secrets, allow_unresolved: true };
                 yaml::read_with(options, &request.files, &current, &BTreeSet::new(), &sha256)
             };
             let parsed = read(&request.secrets).or_else(|_faults| read(&ResolvedSecrets::default()));
@@ -106,7 +105,6 @@ impl AdminState {
             );
             let note = "revocations of files that are not applied".to_owned();
             let change = CatalogChange { base: current.epoch, changes, credentials: Vec::new(), by, note };
-            check_change(&change, level)?;
             Ok(ChangeStep::Propose(
                 Command::ChangeCatalog(change),
                 format!("restricted {}", named.join(", ")),

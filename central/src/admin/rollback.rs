@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use base::level::FIRST_LEVEL;
-use base::{Epoch, Feature, Only};
+use base::{Epoch, Only};
 use central_core::access::{self, Permission, Reach, WiderAccess};
 use central_core::catalog::limits::check_size;
 use central_core::plan::revert::{self, RevertError, RollbackScope};
@@ -65,10 +64,7 @@ impl AdminState {
             return Err(AdminError::forbidden("a partial rollback needs a role in the whole mesh"));
         }
         let current = self.current().await?;
-        let (history, level) = self.consensus.read(|state| (state.history().clone(), state.level()));
-        if !Feature::PartialRollback.exists_at(level) {
-            return Err(AdminError::conflict(Feature::PartialRollback.upgrade_message("a partial rollback")));
-        }
+        let history = self.consensus.read(|state| state.history().clone());
         let Some(object) = &request.object else {
             let before = request.change.and_then(|epoch| epoch.0.checked_sub(1));
             let before = before.ok_or_else(|| AdminError::not_found("the first change is epoch 1"))?;
@@ -222,20 +218,14 @@ impl AdminState {
         mut content: Catalog,
         restore_access: bool,
     ) -> Result<(Catalog, String), AdminError> {
-        let (history, level) = self.consensus.read(|state| (state.history().clone(), state.level()));
+        let history = self.consensus.read(|state| state.history().clone());
         let authority = self.authority(by, current);
         let hosts = Arc::clone(&self.allowed_hosts);
         let current = Arc::clone(current);
         self.compute(move || -> Result<(Catalog, String), AdminError> {
-            let kept_tenants = access::keep_minted_owners(&mut content, &current, level);
+            let kept_tenants = access::keep_minted_owners(&mut content, &current);
             let mut replaced = access::keep_withdrawn(&mut content, &current, &history);
             authority.authorize_rollback(&current, &content)?;
-            if let Some(key) = replaced.first().filter(|_key| level == FIRST_LEVEL) {
-                return Err(AdminError::conflict(format!(
-                    "nothing was changed: at format level 1 the rollback would make the replaced secret of key {key} valid \
-                     again; apply the earlier files with the current secret, or upgrade every node and run `portolan nodes level 2`"
-                )));
-            }
             let restored = current.changes_to(&content).into_iter().filter_map(|change| match change {
                 Change::Put(object) => Some(object),
                 Change::Remove(_) | Change::SetOwner(_) => None,
@@ -250,8 +240,12 @@ impl AdminState {
             if let count @ 1.. = replaced.len() {
                 clauses = format!("; replaced secrets stay invalid (keys affected: {count}){clauses}");
             }
-            if let count @ 1.. = current.tenants.diff(&content.tenants).filter(|one| one.new.is_none()).count() {
-                clauses = format!("; the content of the tenants that it lacks ({count}) becomes unreachable{clauses}");
+            if let count @ 1.. =
+                current.tenants.diff(&content.tenants).filter(|one| one.new.is_none()).count()
+            {
+                clauses = format!(
+                    "; the content of the tenants that it lacks ({count}) becomes unreachable{clauses}"
+                );
             }
             if kept_tenants > 0 && reach == Reach::Mesh {
                 clauses = format!("; later tenants with minted keys stay ({kept_tenants}){clauses}");
@@ -310,7 +304,7 @@ fn check_rollback(current: &Catalog, content: Catalog, known: &PlanContext) -> R
             content.epoch
         )));
     }
-    check_size(&known.indexed, &known.indexed.successor(content), known.level)?;
+    check_size(&known.indexed, &known.indexed.successor(content))?;
     Ok(true)
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{BudgetId, Feature, Name, Role};
+use base::{BudgetId, Name, Role};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
 use mesh::MeshError;
@@ -33,7 +33,7 @@ const MAX_HEAD_BYTES: usize = 64 * 1024;
 pub(super) fn routes(routes: &mut Routes) {
     routes
         .post(EXPLAIN_PATH, explain, Permission::ReadConfig)
-        .describe("explain_route", "Explains how an edge would route a request; 409 below format level 2.");
+        .describe("explain_route", "Explains how an edge would route a request.");
 }
 
 /// Needs no quorum, so that routing can be examined during an outage.
@@ -48,11 +48,8 @@ async fn explain(
     }
     let reach = by.grants.reach(Permission::ReadConfig);
     let (key, mut edges, epoch) = admin.consensus.read(|state| {
-        if !state.supports(Feature::RouteQueries) {
-            return Err(AdminError::conflict(Feature::RouteQueries.upgrade_message("explaining a route")));
-        }
         let key = find_key(state.catalog(), &reach, request.key.as_ref())?;
-        Ok((key.clone(), find_edges(state, key, &request)?, state.epoch()))
+        Ok::<_, AdminError>((key.clone(), find_edges(state, key, &request)?, state.epoch()))
     })?;
     let RouteExplainRequest { model, path, headers, body, country, at, .. } = request;
     let query =

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Feature, KeyHash, Name, Only, WallMs};
+use base::{KeyHash, Name, Only, WallMs};
 use central_core::access::{
     AdminToken, AdminTokenCommand, Grant, Grants, Permission, Principal, Reach, TokenIdentity,
 };
@@ -169,18 +169,6 @@ impl AdminState {
             roles: Vec::new(),
             ..active_row(&catalog, token)
         })
-    }
-
-    /// Revokes the tokens of deleted tenants at the format levels at which the deletion itself does not.
-    pub(super) async fn revoke_orphaned_tokens(&self) -> Result<(), AdminError> {
-        let now = self.consensus.wall();
-        let orphaned = self.consensus.read(|state| {
-            (!state.supports(Feature::TenantGenerations)).then(|| state.orphaned_tokens(state.catalog(), now))
-        });
-        for hash in orphaned.unwrap_or_default() {
-            Box::pin(self.change_admin_tokens(AdminTokenCommand::Revoke(hash))).await?;
-        }
-        Ok(())
     }
 
     pub(super) async fn change_admin_tokens(&self, command: AdminTokenCommand) -> Result<(), AdminError> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct StorageResponse {
     /// The central nodes that responded.
     pub members: Vec<MemberStorageRow>,
-    /// The attached edges, from format level 3.
+    /// The attached edges.
     pub edges: Vec<EdgeDiskRow>,
 }
 

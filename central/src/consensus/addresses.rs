@@ -1,14 +1,13 @@
 //! Keeps members' addresses current.
 //!
 //! Raft's membership stores one IP address per member, which edges dial. Each member announces its configured host, and the
-//! leader replaces a stored address once it has reached the member elsewhere. That needs no new format, so it works at level 1
-//! too, where the leader knows only the hosts in its own configuration.
+//! leader replaces a stored address once it has reached the member elsewhere.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base::{Feature, NodeId, Only, RegionName};
+use base::{NodeId, Only, RegionName};
 use central_core::Command;
 use central_core::identities::IdentityCommand;
 use futures_util::future::join_all;
@@ -66,12 +65,11 @@ impl Consensus {
         }
     }
 
-    /// Replicates the host of a member, unless the state already has it or the format level cannot hold it.
+    /// Replicates the host of a member, unless the state already has it.
     pub async fn announce_host(&self, node: &NodeAddr, host: &HostAndPort) {
-        let (level, announced) =
-            self.read(|state| (state.level(), state.identities().hosts.get(&node.name).cloned()));
+        let announced = self.read(|state| state.identities().hosts.get(&node.name).cloned());
         let known = announced.unwrap_or_else(|| (node.mesh.ip().to_string(), node.mesh.port()));
-        if !Feature::MemberHosts.exists_at(level) || known == *host {
+        if known == *host {
             return;
         }
         let command = IdentityCommand::SetHost(node.name.clone(), host.clone());

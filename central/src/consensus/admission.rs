@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base::{Feature, KeyHash, Name, NodeId, Only, Role};
+use base::{KeyHash, Name, NodeId, Only, Role};
 use central_core::Command;
 use central_core::identities::{IdentityCommand, JoiningMember, MAX_REVOCATIONS};
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError};
@@ -89,9 +89,6 @@ impl Consensus {
         let connection =
             self.calls().endpoint().connect_any(hosts, &expected, ConnectionPurpose::Calls).await?;
         let remote = SocketAddr::new(connection.remote().ip().to_canonical(), host.1);
-        if !self.read(|state| state.supports(Feature::Machines)) {
-            return Ok(remote);
-        }
         // A starting node accepts connections before it has opened its log.
         let asked = self.host().timeout(self.request_timeout(), request_profile(&connection, id)).await;
         let profile = asked.unwrap_or(Err(MeshError::Unreachable { remote }))?;

@@ -5,7 +5,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::level::FIRST_LEVEL;
 use base::{NodeId, Only};
 use central_core::audit::{AttributedCommand, AuditActor, AuditContext, AuditEntry, AuditHead};
 use central_core::{Command, ReplicatedState, StagedChange};
@@ -94,17 +93,16 @@ impl Consensus {
         Command::Attributed(Only(Box::new(AttributedCommand { context, command })))
     }
 
-    /// Attributes a command to the running task's admin request, if there is one and the mesh keeps an audit log.
+    /// Attributes a command to the running task's admin request, if there is one.
     pub(super) async fn attribute_to_scope(&self, command: Command) -> Result<Command, ProposeError> {
         let is_exempt =
             matches!(command, Command::Attributed(_) | Command::Staged(Only(StagedChange::Part { .. })));
         let Some(scope) = AuditScope::current().filter(|_scope| !is_exempt) else { return Ok(command) };
         // A new mesh, or a member that is replaying its log, may not have reached the entry that raised the level.
-        if self.read(ReplicatedState::level) == FIRST_LEVEL {
+        if !self.read(ReplicatedState::is_ready) {
             self.read_index_for_change().await.map_err(|_unconfirmed| ProposeError::NoLeader)?;
         }
-        let has_audit_log = self.read(ReplicatedState::level) > FIRST_LEVEL;
-        Ok(if has_audit_log { self.attributed(&scope, command) } else { command })
+        Ok(self.attributed(&scope, command))
     }
 
     /// Whether the member `id` has some of the first `size` audit records that no other member has. Members that do not

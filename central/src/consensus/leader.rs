@@ -234,8 +234,8 @@ impl Consensus {
         })
     }
 
-    /// [`Consensus::read_index`] for a caller that plans a change. In a new mesh it also waits until the first leader has
-    /// raised the format level, which it does before it records the members.
+    /// [`Consensus::read_index`] for a caller that plans a change. It also waits until the mesh [is
+    /// ready](central_core::ReplicatedState::is_ready).
     ///
     /// # Errors
     /// As for [`Consensus::read_index`].
@@ -244,7 +244,7 @@ impl Consensus {
             self.read_index().await?;
             let mut applied = self.applied();
             let initialized = async {
-                while self.read(|state| state.registry().members.is_empty()) {
+                while !self.read(central_core::ReplicatedState::is_ready) {
                     applied.changed().await.map_err(|_stopped| ReadError::Behind)?;
                 }
                 Ok(())

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::level::MIN_LEVEL;
 use central_core::regions::SteerCommand;
 use futures_util::future::BoxFuture;
 use openraft::error::ClientWriteError;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::regions::OrderKind;
 
-use central_core::{Command, CommandEntry, CommandRejection, CommandReply, StagedChange};
+use central_core::{Command, CommandEntry, CommandRejection, CommandReply, ReplicatedState, StagedChange};
 
 use super::clock::LogClock;
 use super::cluster_clock::ClusterClock;
@@ -140,7 +141,7 @@ impl Consensus {
         if formats.in_force() == wire::LEVEL {
             return Ok(());
         }
-        formats.raise(self.read(central_core::ReplicatedState::level));
+        formats.raise(self.read(ReplicatedState::level));
         let in_force = formats.in_force();
         // A command that cannot be encoded is rejected later, when its entry is built.
         match wire::codec::required_level(command) {
@@ -156,6 +157,10 @@ impl Consensus {
         command: Command,
         timeout: Duration,
     ) -> Result<CommandReply, ProposeError> {
+        // The raise comes before anything else. The proposer retries, as it does during an election.
+        if self.read(ReplicatedState::level) < MIN_LEVEL && !matches!(command, Command::RaiseLevel { .. }) {
+            return Err(ProposeError::NoLeader);
+        }
         self.check_level(&command)?;
         let turn = self.receipt_turn(&command).await?;
         match &*self.storage().borrow() {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
 /// Interval between a leader's heartbeats. A follower has only one in flight, so a distant one gets one per round trip.
-/// A nearby follower of release 0.3 takes a leader for silent after 225 ms.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
 /// Timeout of a heartbeat: the longest round trip and one retransmission.
 pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);

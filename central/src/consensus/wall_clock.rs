@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use base::{Feature, Name, Only, WallMs};
+use base::{Name, Only, WallMs};
 use central_core::Command;
 use futures_util::future::join_all;
 use mesh::{FrameReceiver, FrameSender, MeshError};
@@ -166,10 +166,7 @@ impl Consensus {
     async fn rewind_ledger(&self) {
         let Some(ahead) = self.ledger_ahead().filter(|_ahead| self.is_leader()) else { return };
         let is_behind = self.shared.cluster_clock.lock().is_behind() && !base::mutant!(SlowClocksBelieved);
-        if !is_behind
-            && self.read(|state| state.supports(Feature::LedgerRewind))
-            && self.propose_here(Command::RewindLedger(Only(())), TICK).await.is_ok()
-        {
+        if !is_behind && self.propose_here(Command::RewindLedger(Only(())), TICK).await.is_ok() {
             tracing::warn!(by_s = ahead.as_secs(), "the ledger was ahead of the clocks and is set back");
         }
     }

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use base::level::MIN_LEVEL;
 use base::{NodeId, Revision};
 use openraft::async_runtime::WatchReceiver as _;
 
-use central_core::Command;
+use central_core::{Command, ReplicatedState};
 
 use super::bootstrap::Participation;
 use super::state_machine::revision;
@@ -95,7 +96,7 @@ impl Consensus {
                 tracing::info!(term, "this member leads");
             }
             led = term;
-            if !self.is_leader() || self.is_synced() {
+            if !self.is_leader() || self.is_synced() || !self.raise_initial_level().await {
                 continue;
             }
             let members = self.status().members;
@@ -107,7 +108,7 @@ impl Consensus {
                 (registry.members == nodes, registry.joined.is_superset(&joined))
             });
             // After a failure, the node that leads at the next change retries.
-            if !named && self.start_at_newest_level().await {
+            if !named {
                 drop(self.propose_here(Command::SetMembers(nodes), self.request_timeout()).await);
             }
             if !known {
@@ -116,19 +117,25 @@ impl Consensus {
         }
     }
 
-    /// Raises a new mesh, whose state has no members yet, to the newest format level. Returns whether the members may
-    /// be recorded: the mesh is not new, or its level is raised.
-    async fn start_at_newest_level(&self) -> bool {
-        let is_new = || self.read(|state| state.registry().members.is_empty());
-        // After a restart the state is empty until the log is replayed, so only an up-to-date state proves a new mesh.
-        while is_new() && self.read_index().await.is_err() {
-            if !self.is_leader() {
-                return false;
+    /// Raises a new mesh, whose state has no members yet, to the newest format level, and older data to [`MIN_LEVEL`].
+    /// Returns false if this node no longer leads.
+    async fn raise_initial_level(&self) -> bool {
+        let newest = self.host().formats().supported();
+        let wanted = |state: &ReplicatedState| {
+            let level = if state.registry().members.is_empty() { newest } else { MIN_LEVEL };
+            (state.level() < level).then_some(level)
+        };
+        while self.read(wanted).is_some() && self.is_leader() {
+            // After a restart the state is empty until the log is replayed, so only an up-to-date state proves a new mesh.
+            if self.read_index().await.is_ok()
+                && let Some(to) = self.read(wanted)
+                && self.propose_here(Command::RaiseLevel { to }, self.request_timeout()).await.is_ok()
+            {
+                break;
             }
             self.host().sleep(super::LEADER_RETRY_DELAY).await;
         }
-        let raise = Command::RaiseLevel { to: self.host().formats().supported() };
-        !is_new() || self.propose_here(raise, self.request_timeout()).await.is_ok()
+        self.is_leader()
     }
 
     /// Whether the server metrics are ahead of the full metrics. openraft sends them in that order, so a task on
@@ -162,6 +169,7 @@ impl Consensus {
                 matched.map(revision) > Some(Revision(0))
             };
             named
+                && state.is_ready()
                 && membership.nodes().all(|(id, _place)| !holds(id) || registry.joined.contains(&NodeId(*id)))
         })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Mono, Name, NanoUsd, WallMs};
+use base::{Mono, Name, NanoUsd, WallMs};
 use futures_util::future::join_all;
 use runtime::Lock;
 use usage_store::{Dimension, UsageFilter, UsageQuery};
@@ -92,9 +92,7 @@ impl LiveView {
             self.host.sleep(interval).await;
             let mesh = self.snapshot();
             let mut edges: Vec<&NodeAddr> = mesh.nodes.values().collect();
-            edges.retain(|node| {
-                Feature::ProblemEvents.exists_at(mesh.level) && mesh.edges.contains_key(&node.name)
-            });
+            edges.retain(|node| mesh.edges.contains_key(&node.name));
             let mut requests = Vec::new();
             for node in edges {
                 requests.push(async move {

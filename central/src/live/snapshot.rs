@@ -23,7 +23,6 @@ const FIRST_REPORT_GRACE: Duration = Duration::from_secs(5);
 pub(crate) struct MeshSnapshot {
     /// The problems that are open.
     pub(crate) problems: Arc<[AttentionItem]>,
-    pub(crate) level: u16,
     /// The members and the listed edges.
     pub(crate) nodes: BTreeMap<Name, NodeAddr>,
     /// The edges whose spending a restored ledger waits for.

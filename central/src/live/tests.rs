@@ -108,7 +108,7 @@ fn no_flow_goes_to_a_lost_region_that_the_edge_does_not_hear() {
 }
 
 #[test]
-fn an_edge_below_level_two_is_up_and_named_as_missing() {
+fn an_edge_without_a_traffic_report_is_up_and_named_as_missing() {
     let mut mesh = silent_mesh();
     mesh.reports.record(&name("us-1"), &mut EdgeObservations::default(), mesh.now);
     let summary = summarize(&mesh, &LiveFilter::default());
@@ -279,7 +279,6 @@ pub(crate) fn silent_mesh() -> MeshSnapshot {
     };
     MeshSnapshot {
         problems: Arc::default(),
-        level: wire::LEVEL,
         nodes: [].into(),
         awaited_edges: Vec::new(),
         certificates: Vec::new(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Feature, Mono};
+use base::{Epoch, Mono};
 use central_core::ReplicatedState;
 use central_core::access::Reach;
 use central_core::events::{FIRST_UNQUEUED_NUMBER, QueuedEvent, WebhookState};
@@ -149,7 +149,7 @@ impl ProblemList {
         if let Some(cause) = cause.filter(|_cause| !is_announced && first == Some(&mesh.node)) {
             let number = FIRST_UNQUEUED_NUMBER | self.mesh.host.random_u64();
             let event = QueuedEvent { number, at: mesh.at, content: records::event(&cause.item) };
-            *self.webhooks.unqueued.lock() = Feature::ProblemEvents.exists_at(mesh.level).then_some(event);
+            *self.webhooks.unqueued.lock() = Some(event);
             state.announced = Some(cause.item.clone());
         }
         if let Some(ended) = update.closed.iter().find(|item| state.is_announced(item)) {
@@ -160,9 +160,7 @@ impl ProblemList {
 
     async fn record(&self) {
         let consensus = &self.mesh.consensus;
-        if !self.mesh.sessions.has_quorum()
-            || !Feature::ProblemEvents.exists_at(consensus.read(ReplicatedState::level))
-        {
+        if !self.mesh.sessions.has_quorum() {
             return;
         }
         let events = self.events();

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{Feature, Name, RegionName};
+use base::{Name, RegionName};
 use wire::control::NodeAddr;
 
 use super::finding::{Component, Finding, joined};
@@ -168,8 +168,8 @@ impl<'a> Witnesses<'a> {
     fn of(mesh: &'a MeshSnapshot) -> Self {
         let members = mesh.checks.members.iter().flat_map(|check| &check.findings);
         let members = members.filter_map(|(name, found)| Some((name, found.silent.as_ref()?)));
-        let edges = mesh.edges.keys().filter(|_edge| Feature::Expiry.exists_at(mesh.level));
-        let edges = edges.filter_map(|name| Some((name, &mesh.current(name)?.latest.silent_nodes.0)));
+        let edges =
+            mesh.edges.keys().filter_map(|name| Some((name, &mesh.current(name)?.latest.silent_nodes.0)));
         Self { mesh, silent: members.chain(edges).collect() }
     }
 

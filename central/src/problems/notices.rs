@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use base::disk::DiskOutlook;
-use base::{Feature, Name, RegionName};
+use base::{Name, RegionName};
 use central_core::usage_store::StorePhase;
 use wire::catalog::{Catalog, ProviderKey, Replica, Tenant};
 
@@ -105,14 +105,9 @@ fn limits_per_edge(mesh: &MeshSnapshot) -> Option<Finding> {
         return None;
     }
     let unscoped = count_unscoped(&mesh.catalog);
-    let first = if Feature::SharedLimits.exists_at(mesh.level) {
-        ""
-    } else {
-        "upgrade every node, run `portolan nodes level 3`, and then "
-    };
     let cause = format!("Some limits count per edge; objects whose limits have no scope: {unscoped}.");
-    let fix = format!("Give each limit a scope, or {first}run `portolan nodes limits --default shared`.");
-    (unscoped > 0).then(|| advice("limits", &mesh.mesh, cause, "Each further edge raises them.", &fix))
+    let fix = "Give each limit a scope, or run `portolan nodes limits --default shared`.";
+    (unscoped > 0).then(|| advice("limits", &mesh.mesh, cause, "Each further edge raises them.", fix))
 }
 
 fn reserved_credit(mesh: &MeshSnapshot) -> Option<Finding> {

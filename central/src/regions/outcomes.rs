@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use base::{Code, Mono, Name, SharedMap};
 use wire::regions::{FailureSample, OutcomeCounts, OutcomeSubject};
-use wire::traffic::TrafficReport;
 
 /// Maximum subjects that have answered. Half as many others can have an episode, because clients can invent names.
 const MAX_SUBJECTS: usize = 8_192;
@@ -80,22 +79,6 @@ impl RecentOutcomes {
             self.episodes.remove(&subject);
         } else {
             self.episodes.insert(subject, episode);
-        }
-    }
-
-    /// Takes the outcomes from the traffic of an edge below level 4, which reports no causes.
-    pub(super) fn record_traffic(&mut self, edge: &Name, traffic: &TrafficReport, now: Mono) {
-        for (key, counts) in &traffic.rows {
-            let Some(model) = key.model.clone() else { continue };
-            let sample =
-                FailureSample { code: Code::UpstreamError, tenant: None, model: None, upstream: None };
-            let counts = OutcomeCounts {
-                answered: counts.requests.saturating_sub(counts.failures).saturating_sub(counts.refusals),
-                failed: counts.failures,
-                refused: 0,
-                sample: (counts.failures > 0).then_some(sample),
-            };
-            self.record(edge, OutcomeSubject::Requested(model), &counts, now);
         }
     }
 

@@ -11,7 +11,7 @@ use central_core::regions::RegionsState;
 use scheduler::ClassDemand;
 use scheduler::placement::{DemandTracker, HORIZON, ModelState, PlacementProblem, RegionLoad, RegionState};
 use wire::catalog::{Catalog, Model, SpeedProfile};
-use wire::regions::{Fleet, GpuNode, IdMap, PlacedReplica, PoolId, PoolObservations, ReplicaStage, Site};
+use wire::regions::{Fleet, IdMap, PlacedReplica, PoolId, PoolObservations, ReplicaStage, Site};
 
 use super::observations::MeshObservations;
 
@@ -121,20 +121,10 @@ impl MeshObservations {
     /// Records the requests of one edge's report for a placed model.
     pub(super) fn record_demand(&mut self, pool: PoolId, origin: Site, seen: &PoolObservations, now: Mono) {
         let tracker = self.demand.entry(pool).or_default();
-        if let Some(demand) = &*seen.demand {
-            demand.arrivals.iter().for_each(|(class, count)| tracker.record(origin, *class, *count, now));
-            for (class, _) in demand.without_replica.iter().filter(|(_, count)| **count > 0) {
-                tracker.record(origin, *class, 0, now);
-            }
-            return;
-        }
-        // An edge of release 0.3 reports only work, in which each request counts as a mean one.
-        let mean = self.speeds.mean(pool).unwrap_or(SpeedProfile::ASSUMED);
-        let each =
-            u64::from(mean.input_tokens) + u64::from(mean.output_tokens) * wire::regions::OUTPUT_WEIGHT;
-        for (class, work) in &seen.report.work {
-            let count = work.saturating_add(each / 2) / each.max(1);
-            tracker.record(origin, *class, u32::try_from(count).unwrap_or(u32::MAX), now);
+        let Some(demand) = &*seen.demand else { return };
+        demand.arrivals.iter().for_each(|(class, count)| tracker.record(origin, *class, *count, now));
+        for (class, _) in demand.without_replica.iter().filter(|(_, count)| **count > 0) {
+            tracker.record(origin, *class, 0, now);
         }
     }
 
@@ -229,16 +219,6 @@ impl MeshObservations {
 
 fn normalized(fleet: &Fleet, catalog: &Catalog) -> Fleet {
     let mut fleet = fleet.clone();
-    // An edge of release 0.3 reports only the number of GPUs of each node.
-    if fleet.inventory.is_empty() {
-        let node = |(index, gpus): (usize, &u8)| GpuNode {
-            name: index.to_string(),
-            gpus: *gpus,
-            gpu_gb: fleet.gpu_gb,
-            ..GpuNode::default()
-        };
-        fleet.inventory.0 = fleet.nodes.iter().enumerate().map(node).collect();
-    }
     for replica in
         fleet.replicas.iter_mut().filter(|one| one.stage == ReplicaStage::Ready && !is_listed(one, catalog))
     {

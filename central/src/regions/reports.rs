@@ -41,8 +41,6 @@ impl EdgeReports {
             for (subject, counts) in std::mem::take(&mut targets.outcomes) {
                 self.outcomes.record(edge, subject, &counts, now);
             }
-        } else if let Some(traffic) = &report.traffic.0 {
-            self.outcomes.record_traffic(edge, traffic, now);
         }
         let mut traffic = self.edges.get(edge).map(|known| known.traffic.clone()).unwrap_or_default();
         traffic.extend(report.traffic.0.take().map(|taken| (now, Arc::new(taken))));

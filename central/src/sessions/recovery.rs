@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{BudgetId, Epoch, Era, Feature, KeyHash, Name, Only, Role, WallMs};
+use base::{BudgetId, Epoch, Era, KeyHash, Name, Only, Role, WallMs};
 use central_core::identities::MAX_REVOCATIONS;
 use central_core::keys::lost_expiries;
 use central_core::recovery::{EdgeKeys, LostState, RecoveryCommand, RecoveryStep};
@@ -105,10 +105,7 @@ impl EdgeSessions {
 
     /// Tells the attached edges while strict budgets wait for an overdue report, and once when they no longer do.
     pub(super) fn announce_paused_grants(&self) {
-        let is_awaiting = self
-            .shared
-            .consensus
-            .read(|state| state.supports(Feature::Machines) && !state.ledger().awaited_edges().is_empty());
+        let is_awaiting = self.shared.consensus.read(|state| !state.ledger().awaited_edges().is_empty());
         let now = self.shared.host.now();
         let mut awaiting_since = self.shared.awaiting_since.lock();
         let since = awaiting_since.unwrap_or(now);
@@ -133,16 +130,10 @@ impl EdgeSessions {
     }
 
     fn check_may_recover(&self, edge: &Name, lost: LostState) -> Result<(), String> {
-        let (epoch, can_recover) = self.shared.consensus.read(|state| (state.epoch(), state.can_recover()));
         // Sending the empty configuration would stop the edge's traffic and erase its knowledge of revoked keys.
-        if epoch == Epoch(0) {
+        if self.shared.consensus.read(ReplicatedState::epoch) == Epoch(0) {
             let fix = "central has no configuration. If its data was lost, stop it and run `portolan backup restore`; \
                        to start anew, apply a configuration";
-            return Err(self.refusal(edge, lost, fix));
-        }
-        if !can_recover {
-            let fix =
-                "upgrade every node and run `portolan nodes level 2`, after which central recovers by itself";
             return Err(self.refusal(edge, lost, fix));
         }
         Ok(())

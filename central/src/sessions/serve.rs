@@ -11,7 +11,7 @@ use bytes::Bytes;
 use central_core::rollouts::RolloutCommand;
 use central_core::{Command, CommandReply, Registration, ReplicatedState};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
-use runtime::{AbortOnDrop, Elapsed, Host};
+use runtime::{AbortOnDrop, Elapsed};
 use tokio::sync::mpsc;
 use wire::control::{Hello, ToCentral};
 use wire::frame::FrameKind;
@@ -85,11 +85,7 @@ impl EdgeSessions {
         }
         let hello = Hello { progress: base::Since(None), ..hello };
         let (session, outgoing) = self.attach(connection, &hello);
-        let writer = self
-            .shared
-            .host
-            .spawn("session-write", write(self.shared.host.clone(), sender, outgoing))
-            .abort_on_drop();
+        let writer = self.shared.host.spawn("session-write", write(sender, outgoing)).abort_on_drop();
         let ended = self.run(&session, connection, hello, receiver, writer).await;
         tracing::info!(%edge, boot = session.boot, why = %ended, "an edge's session ended");
     }
@@ -145,12 +141,7 @@ impl EdgeSessions {
         mut writer: AbortOnDrop<EndReason>,
     ) -> EndReason {
         let hello = Hello { mesh: reachable_address(hello.mesh, connection.remote().ip()), ..hello };
-        // Format level 1 cannot hold the time, and has neither joins nor revocations.
-        let can_revoke = self
-            .shared
-            .consensus
-            .read(|state| state.identities().issuer.is_some() || !state.identities().revoked.is_empty());
-        let certificate = connection.peer_certificate().filter(|_der| can_revoke);
+        let certificate = connection.peer_certificate();
         let issued = certificate.and_then(|der| mesh::pki::describe(&der).ok()).map(|info| info.issued());
         let edge = session.edge.clone();
         let region = connection.peer().region.clone();
@@ -217,11 +208,11 @@ async fn refuse(sender: &mut FrameSender, why: &str) {
 }
 
 /// Writes queued messages to the edge in order.
-async fn write(host: Host, mut sender: FrameSender, mut outgoing: mpsc::Receiver<OutgoingItem>) -> EndReason {
+async fn write(mut sender: FrameSender, mut outgoing: mpsc::Receiver<OutgoingItem>) -> EndReason {
     while let Some(next) = outgoing.recv().await {
         let sent = match next {
             OutgoingItem::Message(payload) => sender.send_frame(FrameKind::TO_EDGE, payload).await,
-            OutgoingItem::Update(update) => match update.send(&host, &mut sender).await {
+            OutgoingItem::Update(update) => match update.send(&mut sender).await {
                 Ok(()) => Ok(()),
                 Err(why) => return why,
             },

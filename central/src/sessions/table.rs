@@ -338,7 +338,7 @@ mod tests {
             epoch: Epoch(from + 1),
             steps: Vec::new(),
             minted: Vec::new(),
-            result: None,
+            result: wire::catalog::Catalog::default().into(),
         };
         table.published(&delta(5, 1), &whole);
         assert_eq!(next(&mut edge), "nothing");

@@ -1,17 +1,13 @@
 //! Sends a configuration, or the changes to it, to one edge.
 //!
-//! An update only refers to shared data. The session's writer encodes it, so a large one delays no other edge. From
-//! level 2 on it is sent in parts of bounded size; at level 1 it is a single message.
+//! An update only refers to shared data. The session's writer encodes it, in parts of bounded size, so a large one delays
+//! no other edge.
 
 use std::sync::Arc;
 
-use base::level::FIRST_LEVEL;
 use base::{Epoch, Only, Stamp};
-use central_core::catalog::limits::MAX_SIZE_AT_LEVEL_1;
 use mesh::FrameSender;
-use runtime::Host;
 use wire::catalog::{Catalog, CatalogObject, Change, ObjectId, take_part};
-use wire::codec;
 use wire::control::{CatalogPart, ToEdge};
 use wire::frame::FrameKind;
 
@@ -38,18 +34,17 @@ pub(super) struct ConfigDelta {
     pub(super) steps: Vec<Arc<Vec<Change>>>,
     /// The objects that changed outside epochs. Their versions in `result` are sent after `steps`.
     pub(super) minted: Vec<Arc<Vec<ObjectId>>>,
-    /// The resulting configuration, if available. At level 1 it is sent instead of changes that exceed one message.
-    pub(super) result: Option<Arc<Catalog>>,
+    /// The configuration that has the objects of `minted`.
+    pub(super) result: Arc<Catalog>,
 }
 
 impl ConfigDelta {
     fn changes(&self) -> impl Iterator<Item = Change> + Send {
         let of_epochs = self.steps.iter().flat_map(|step| step.iter());
         let of_epochs = of_epochs.filter(|change| !matches!(change, Change::SetOwner(_))).cloned();
-        let current = move |id: &ObjectId| {
-            Some(self.result.as_ref()?.object(id).map_or_else(|| Change::Remove(id.clone()), Change::Put))
-        };
-        of_epochs.chain(self.minted.iter().flat_map(|ids| ids.iter()).filter_map(current))
+        let current =
+            |id: &ObjectId| self.result.object(id).map_or_else(|| Change::Remove(id.clone()), Change::Put);
+        of_epochs.chain(self.minted.iter().flat_map(|ids| ids.iter()).map(current))
     }
 }
 
@@ -66,16 +61,7 @@ impl ConfigUpdate {
     ///
     /// # Errors
     /// The reason why the session must end.
-    pub(super) async fn send(self, host: &Host, sender: &mut FrameSender) -> Result<(), String> {
-        if host.formats().in_force() == FIRST_LEVEL {
-            let encoded = host.compute(move || self.single_message()).await;
-            let payload =
-                encoded.map_err(|_gone| "encoding the configuration was interrupted".to_owned())??;
-            return sender
-                .send_frame(FrameKind::TO_EDGE, payload.into())
-                .await
-                .map_err(|error| error.to_string());
-        }
+    pub(super) async fn send(self, sender: &mut FrameSender) -> Result<(), String> {
         for message in self.messages() {
             sender.send(FrameKind::TO_EDGE, &message).await.map_err(|error| error.to_string())?;
             if matches!(message, ToEdge::Part(_)) {
@@ -103,21 +89,6 @@ impl ConfigUpdate {
                     changes: part,
                 }))
             })
-        })
-    }
-
-    fn single_message(&self) -> Result<Vec<u8>, String> {
-        let message = self.final_message(self.changes().collect());
-        if let Self::Delta(delta) = self
-            && codec::decoded_size(&message) > MAX_SIZE_AT_LEVEL_1
-        {
-            let result =
-                delta.result.clone().ok_or("a change exceeds one message; the edge attaches again")?;
-            return Self::Whole(result, delta.stamp).single_message();
-        }
-        codec::encode_at(&message, FIRST_LEVEL).map_err(|error| {
-            tracing::error!(%error, "failed to encode the configuration for an edge");
-            error.to_string()
         })
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Feature, Name};
+use base::Name;
 use runtime::DISK_STALL_THRESHOLD;
 use serde::{Deserialize, Serialize};
 use wire::control::CertificateExpiries;
@@ -26,7 +26,6 @@ const MAX_PROBLEMS: usize = 64;
 pub(crate) struct OwnFindings {
     /// Whether the node has failed to confirm that its state is current.
     pub(crate) is_unconfirmed: bool,
-    /// Release 0.3 reads these too, and knows no newer kind.
     pub(crate) problems: Vec<MemberProblem>,
     /// The nodes that it does not hear; `None` if it cannot tell.
     pub(crate) silent: Option<BTreeSet<Name>>,
@@ -41,8 +40,7 @@ pub(crate) struct OwnFindings {
 impl StatusCollector {
     pub(super) fn own_findings(&self) -> OwnFindings {
         let node = self.name();
-        let level = self.host.formats().in_force();
-        let mut problems = clock_problems(&self.consensus.clock_status(), self.consensus.is_leader(), level);
+        let mut problems = clock_problems(&self.consensus.clock_status(), self.consensus.is_leader());
         let own_age_s = self.host.oldest_write_age().as_secs();
         problems.extend(disk_problem(
             &node,
@@ -130,7 +128,7 @@ fn disk_problem(node: &Name, write_age_s: u64, effect: &str) -> Option<MemberPro
 }
 
 /// Only the leader reports what concerns the whole mesh.
-fn clock_problems(status: &ClockStatus, is_leader: bool, level: u16) -> Vec<MemberProblem> {
+fn clock_problems(status: &ClockStatus, is_leader: bool) -> Vec<MemberProblem> {
     let mut problems = Vec::new();
     for (node, ms) in status.skews_ms.iter().filter(|(_node, ms)| ms.unsigned_abs() >= MAX_SKEW_MS) {
         problems.push(MemberProblem {
@@ -147,11 +145,8 @@ fn clock_problems(status: &ClockStatus, is_leader: bool, level: u16) -> Vec<Memb
         .map(|by| format!("The ledger is {} s ahead of the clocks, so budgets do not reset", by.as_secs()));
     let jump = status.jump_ms.map(|ms| format!("The clocks jumped by {:+} s", ms / 1_000));
     if let Some(message) = ahead.or(jump).filter(|_message| is_leader) {
-        let first =
-            if Feature::LedgerRewind.exists_at(level) { "" } else { "`portolan nodes level 3`, then " };
-        let fix = format!(
-            "Correct the clocks. If they are right, run {first}`portolan budgets ledger accept-time`."
-        );
+        let fix =
+            "Correct the clocks. If they are right, run `portolan budgets ledger accept-time`.".to_owned();
         let effect = "Budgets may reset at the wrong time.".to_owned();
         problems.push(MemberProblem { kind: AttentionKind::Clock, message, fix, about: None, effect });
     }
@@ -175,13 +170,9 @@ mod tests {
     fn a_wrong_clock_and_a_ledger_that_is_ahead_are_reported_with_their_commands() {
         let skews_ms = vec![("c1".parse().unwrap(), 900), ("e1".parse().unwrap(), -90_000)];
         let status = ClockStatus { skews_ms, jump_ms: None, ledger_ahead: Some(Duration::from_secs(300)) };
-        let problems = clock_problems(&status, true, 2);
+        let problems = clock_problems(&status, true);
         assert_eq!(problems[0].message, "The clock of e1 differs from the mesh's time by -90 s");
-        assert!(
-            problems[1]
-                .fix
-                .ends_with("`portolan nodes level 3`, then `portolan budgets ledger accept-time`.")
-        );
-        assert_eq!(clock_problems(&status, false, 2).len(), 1);
+        assert!(problems[1].fix.ends_with("`portolan budgets ledger accept-time`."));
+        assert_eq!(clock_problems(&status, false).len(), 1);
     }
 }

@@ -69,8 +69,7 @@ impl StatusCollector {
     ) -> Result<(Option<RefusalRecord>, Option<FailureRecord>), MeshError> {
         let connection = self.links.connect(edge).await?;
         let (refusal, mut receiver) = connection.send_request(&exchange::REFUSAL, &request).await?;
-        // Edges of the first release send no further frame.
-        let json = receiver.recv().await?.map(|frame| frame.decode::<Option<String>>()).transpose()?;
-        Ok((refusal, json.flatten().and_then(|json| serde_json::from_str(&json).ok())))
+        let json: Option<String> = receiver.expect(wire::frame::FrameKind::RPC_REPLY).await?;
+        Ok((refusal, json.and_then(|json| serde_json::from_str(&json).ok())))
     }
 }

@@ -18,7 +18,7 @@ pub use wire::catalog::integration::SaslMechanism;
 
 use std::time::Duration;
 
-use base::{Backoff, Feature, Only};
+use base::{Backoff, Only};
 use central_core::Command;
 use central_core::events::EventCommand;
 use egress::UpstreamTls;
@@ -51,8 +51,6 @@ enum ExportError {
     Log(#[from] ProposeError),
     #[error("a receipt cannot be written as JSON")]
     Json(#[from] serde_json::Error),
-    #[error("{}", Feature::Events.upgrade_message("the export"))]
-    Level,
 }
 
 /// Exports receipts while this node leads.
@@ -133,10 +131,7 @@ impl KafkaExporter {
 
     /// Exports the next batch, and returns whether it was full.
     async fn step(&mut self) -> Result<bool, ExportError> {
-        let (level, after) = self.consensus.read(|state| (state.level(), state.events().kafka_position));
-        if !Feature::Events.exists_at(level) {
-            return Err(ExportError::Level);
-        }
+        let after = self.consensus.read(|state| state.events().kafka_position);
         let batch = self
             .usage
             .queries(&self.consensus, Freshness::Now)

@@ -18,7 +18,7 @@ use super::writer::remove_damaged;
 use crate::consensus::{Consensus, MemberStatus};
 use crate::receipt_feed::{MAX_QUEUED_RECEIPTS, OtherStores};
 
-/// A request for this empty range asks for a [`StoreReport`]. An earlier release replies that it lacks the range.
+/// A request for this empty range asks for a [`StoreReport`].
 pub(super) const REPORT_SPAN: RevisionRange = RevisionRange::new(Revision(u64::MAX), Revision(0));
 /// The pause between two rounds of requests, and the longest wait for a reason to make one.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ pub(crate) struct StoreReport {
     is_busy: bool,
     /// The fault for which the store takes no receipts.
     pub(crate) refusal: Option<String>,
-    /// `None` if the store is not open, or is of an earlier release.
+    /// `None` if the store is not open.
     pub(crate) bytes: Option<u64>,
     pub(crate) limit: Option<u64>,
     pub(crate) oldest: Option<WallMs>,
@@ -92,14 +92,9 @@ impl UsageService {
         }
         let asking = async {
             let request = BackfillRequest { span: REPORT_SPAN, after: None };
-            send_request(links, node, request).await?.recv().await
+            send_request(links, node, request).await?.expect(FrameKind::STORE_REPORT).await
         };
-        let frame = self.host.timeout(REPORT_TIMEOUT, asking).await.ok()?.ok()??;
-        match frame.kind {
-            FrameKind::STORE_REPORT => frame.decode().ok(),
-            // An earlier release cannot hold receipts back, so its store has to be trusted.
-            _other => Some(StoreReport { head: Revision(u64::MAX), ..StoreReport::default() }),
-        }
+        self.host.timeout(REPORT_TIMEOUT, asking).await.ok()?.ok()
     }
 
     /// Follows the other voters' stores while this node admits receipts or its own store is in trouble.

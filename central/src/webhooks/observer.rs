@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Mono, Name, Only, RegionName, WindowId};
+use base::{Mono, Name, Only, RegionName, WindowId};
 use central_core::events::{Condition, ConditionChange, EventCommand, Observation, WebhookState};
 use central_core::{Command, CommandReply, ReplicatedState};
 use wire::catalog::Catalog;
@@ -30,10 +30,9 @@ impl Webhooks {
         let mut timers = Timers::default();
         let mut users_due = Mono::ZERO;
         loop {
-            let (level, budgets) =
-                mesh.consensus.read(|state| (state.level(), state.catalog().budgets.len()));
+            let budgets = mesh.consensus.read(|state| state.catalog().budgets.len());
             // Without a majority no edge is attached, which says nothing about its region.
-            if Feature::Events.exists_at(level) && mesh.consensus.is_leader() && mesh.sessions.has_quorum() {
+            if mesh.consensus.is_leader() && mesh.sessions.has_quorum() {
                 self.observe_once(&mut timers).await;
                 if mesh.host.now() >= users_due {
                     let accounts = self.observe_users().await;

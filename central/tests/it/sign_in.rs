@@ -227,11 +227,11 @@ async fn a_token_outlasts_a_restart_shows_its_last_use_and_ends_with_its_revocat
 
 #[tokio::test]
 async fn a_token_ends_with_its_tenant_at_every_level_that_has_tokens() {
-    let world = TestMesh::upgraded_from_level_1().await;
+    let world = TestMesh::upgraded_from_level_4().await;
     drop(world.edge("new", 1, None).await);
     let add_tenant = async || as_operator(&world, "/v1/apply", files("tenants: [{name: acme}]")).await;
     add_tenant().await;
-    for level in 2..=wire::LEVEL {
+    for level in 4..=wire::LEVEL {
         as_operator(&world, "/v1/level", json!({"to": level})).await;
         // Without any valid token, the listener would refuse the connection.
         as_operator(&world, TOKENS, json!({"name": format!("other-{level}"), "role": "viewer"})).await;

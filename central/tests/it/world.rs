@@ -65,11 +65,11 @@ impl TestMesh {
         Self::start_with(Host::real(), &|_config| ()).await
     }
 
-    /// A mesh that a release of format level 1 created, and whose node was then upgraded.
-    pub(crate) async fn upgraded_from_level_1() -> Self {
-        let old = Self::start_with(Host::real().supporting(1), &|_config| ()).await;
+    /// A mesh that a release of format level 4 created, and whose node was then upgraded.
+    pub(crate) async fn upgraded_from_level_4() -> Self {
+        let old = Self::start_with(Host::real().supporting(4), &|_config| ()).await;
         // Sessions are served once the state lists the members, which completes the bootstrap.
-        while !matches!(old.open("new", 9, None, 1).await.next().await, ToEdge::Welcome(_)) {
+        while !matches!(old.open("new", 9, None, 4).await.next().await, ToEdge::Welcome(_)) {
             old.host.sleep(Duration::from_millis(20)).await;
         }
         Self { host: Host::real(), ..old }.restart().await

@@ -123,7 +123,7 @@ fn catalog(paths: &[PathBuf]) -> Result<Catalog, CliError> {
     let mut catalog = Catalog::default();
     // Secrets are irrelevant here, so hashes and references are placeholders.
     let secrets = &config::ResolvedSecrets::default();
-    let options = config::ReadOptions { level: wire::LEVEL, secrets, allow_unresolved: true };
+    let options = config::ReadOptions { secrets, allow_unresolved: true };
     let parsed =
         config::read_with(options, &sources, &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32]))
             .map_err(|faults| invalid(&faults))?;

@@ -294,7 +294,7 @@ impl Gateway<'_> {
         Ok(summary)
     }
 
-    /// A gateway also serves without a link, as it must at format level 1.
+    /// A gateway also serves without a link.
     async fn console_link(&self) -> Option<String> {
         match self.host.timeout(QUORUM_TIMEOUT, Box::pin(console::startup_link(&self.admin))).await {
             Ok(Ok(link)) => return link.url,

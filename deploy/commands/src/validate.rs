@@ -77,14 +77,14 @@ fn examine(files: &[SourceFile], secrets: &ResolvedSecrets, is_partial: bool) ->
     let empty = Catalog::default();
     let context =
         PlanContext { level: wire::LEVEL, only_region: "local".parse().ok(), ..PlanContext::default() };
-    let options = ReadOptions { level: wire::LEVEL, secrets, allow_unresolved: true };
+    let options = ReadOptions { secrets, allow_unresolved: true };
     let parsed = match yaml::read_with(options, files, &empty, &BTreeSet::new(), &hash) {
         Ok(parsed) => parsed,
         Err(faults) => return ValidationReport { faults, ..ValidationReport::default() },
     };
     let objects = parsed.objects.len();
     let mut resolved = resolve(&empty, parsed, false, &context);
-    let too_large = check_size(&context.indexed, &resolved.next, wire::LEVEL).err();
+    let too_large = check_size(&context.indexed, &resolved.next).err();
     resolved.faults.extend(too_large.map(|error| SettingError::unplaced(error.to_string())));
     let steps = resolved.plan.steps.iter();
     let warnings =

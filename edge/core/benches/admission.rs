@@ -64,7 +64,7 @@ fn funded() -> Wallet {
     };
     let mut wallet = Wallet::new(RecoveredJournal::default());
     wallet.install(&budgets);
-    wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation });
+    wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation });
     flush(&mut wallet);
     drop(wallet.request_hold(&asks(Amount(1 << 50)), NOW));
     while let Some(report) = wallet.report(NOW) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::Mono;
 
 /// The smallest window, and the part of any window that shares the control stream with credit reports. It fits that
-/// stream's flow control, and the queue of a central node of an earlier release.
+/// stream's flow control.
 const CONTROL_WINDOW: u64 = 1_536;
 /// The largest window: 32,000 receipts a second if an acknowledgement takes two seconds.
 const MAX_WINDOW: u64 = 65_536;
@@ -77,14 +77,14 @@ impl DeliveryWindow {
 
     /// The batch that may be sent now, of the receipts before `end`. Only a full batch is worth a stream.
     #[must_use]
-    pub fn next_batch(&self, end: u64, may_open_streams: bool) -> Option<NextBatch> {
+    pub fn next_batch(&self, end: u64) -> Option<NextBatch> {
         let first = self.next;
         let sent = self.next.saturating_sub(self.acked);
         if sent < CONTROL_WINDOW {
             return (first < end).then_some(NextBatch { first, limit: CONTROL_BATCH, has_own_stream: false });
         }
         let fits = sent < CONTROL_WINDOW + self.extra && end.saturating_sub(first) >= STREAM_BATCH as u64;
-        (may_open_streams && fits).then_some(NextBatch { first, limit: STREAM_BATCH, has_own_stream: true })
+        fits.then_some(NextBatch { first, limit: STREAM_BATCH, has_own_stream: true })
     }
 
     /// Records that the receipts before `end` were sent.
@@ -126,7 +126,7 @@ mod tests {
 
     /// Runs two minutes in steps of 10 ms. An edge makes 20,000 receipts a second, and central takes `capacity` a
     /// second. Returns the receipts that are unacknowledged at the end, and those of them that were sent.
-    fn deliver(round_trip_ms: u64, capacity: u64, may_open_streams: bool) -> (u64, u64) {
+    fn deliver(round_trip_ms: u64, capacity: u64) -> (u64, u64) {
         let mut window = DeliveryWindow::default();
         let mut link = VecDeque::<(u64, u64)>::new();
         let mut arrived = 0_u64;
@@ -138,7 +138,7 @@ mod tests {
             arrived = link.drain(..due).map(|(_at, end)| end).fold(arrived, u64::max);
             (acked, made) = (arrived.min(acked + capacity / 100), made + 200);
             window.update(now, acked);
-            while let Some(batch) = window.next_batch(made, may_open_streams) {
+            while let Some(batch) = window.next_batch(made) {
                 let end = made.min(batch.first + batch.limit as u64);
                 window.sent(now, end);
                 link.push_back((ms + round_trip_ms, end));
@@ -150,16 +150,15 @@ mod tests {
     #[test]
     fn delivery_keeps_up_at_any_round_trip_time() {
         for round_trip_ms in [10, 250, 1_000, 2_500] {
-            let (backlog, _sent) = deliver(round_trip_ms, 1_000_000, true);
+            let (backlog, _sent) = deliver(round_trip_ms, 1_000_000);
             assert!(backlog <= 20 * round_trip_ms + 2_000, "{backlog} at {round_trip_ms} ms");
         }
     }
 
     #[test]
-    fn a_backlog_waits_at_the_edge_if_central_is_slow_stopped_or_older() {
-        assert!(deliver(10, 3_000, true).1 < 10_000);
-        assert!(deliver(10, 0, true).1 < 1_800);
-        assert!(deliver(250, 1_000_000, false).1 < 1_800);
+    fn a_backlog_waits_at_the_edge_if_central_is_slow_or_stopped() {
+        assert!(deliver(10, 3_000).1 < 10_000);
+        assert!(deliver(10, 0).1 < 1_800);
     }
 
     #[test]
@@ -169,8 +168,8 @@ mod tests {
         window.update(at(9), 40);
         window.sent(at(9), 50);
         window.update(at(10), 40);
-        assert_eq!(window.next_batch(50, true), None);
+        assert_eq!(window.next_batch(50), None);
         window.update(at(11), 40);
-        assert_eq!(window.next_batch(50, true).map(|batch| batch.first), Some(40));
+        assert_eq!(window.next_batch(50).map(|batch| batch.first), Some(40));
     }
 }

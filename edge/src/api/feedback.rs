@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Feature, Role, TenantName};
+use base::{Code, Role, TenantName};
 use dialect::canon::ConversionError;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -71,12 +71,8 @@ fn parse(body: &[u8], tenant: &TenantName) -> Result<Feedback, ConversionError> 
 /// Returns whether another edge knows the call.
 async fn ask_others(edge: &Edge, caller: &Caller, feedback: &Feedback) -> Result<bool, Rejection> {
     let nodes = edge.snapshots.nodes();
-    let is_supported = edge.host.formats().supports(Feature::Feedback);
     let is_asked = |node: &&NodeAddr| {
-        is_supported
-            && node.role == Role::Edge
-            && node.name != edge.node.name
-            && caller.residency().allows(&node.region)
+        node.role == Role::Edge && node.name != edge.node.name && caller.residency().allows(&node.region)
     };
     let mut replies = FuturesUnordered::new();
     let mut is_complete = true;

@@ -46,9 +46,8 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
                 return Err(Rejection::new(base::Code::Unsupported, message));
             }
             let mut tags = headers::parse_attribution(&endpoint.head.headers)?.tags;
-            let EndpointRequest { edge, head, connection, .. } = endpoint;
-            let mut attribution =
-                submitter::describe(&edge.host, &head.uri, &head.headers, connection.location, &caller);
+            let EndpointRequest { head, connection, .. } = endpoint;
+            let mut attribution = submitter::describe(&head.uri, &head.headers, connection.location, &caller);
             let body = body::read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;
             let mut body = crate::pipeline::upload::json_text::without_mark(body);
             if body_tags::read_json(ClientApi::Openai, &json::IndexedJson::new(body.clone()), &mut tags)? {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Amount, BudgetId, Feature, Mono, NanoUsd, Unit, WallMs};
+use base::{Amount, BudgetId, Mono, NanoUsd, Unit, WallMs};
 use bytes::Bytes;
 use edge_core::limits::Cost;
 use egress::SharedLimits;
@@ -46,7 +46,7 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
         }
     }
     let mut is_reachable = edge.budgets.is_attached();
-    if is_reachable && edge.host.formats().supports(Feature::SpendQueries) {
+    if is_reachable {
         let fetch = |accounts| Box::pin(ask_central(edge, accounts));
         is_reachable = edge.budgets.spend_cache().refresh(&edge.host, &accounts, fetch).await;
     }

@@ -1,13 +1,12 @@
 //! Enforces the rates of provider accounts as limits that the edges of the mesh share.
 //!
-//! The configuration has each rate as a rolling budget, and receipts report its use to that. Below format level 4, edges lease
-//! credit from it, and use these limits only while central is unreachable.
+//! The configuration has each rate as a rolling budget, and receipts report its use to that.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use base::{Amount, BudgetId, Feature, Mono, WindowId};
+use base::{Amount, BudgetId, Mono, WindowId};
 use edge_core::limits::{Cost, Limiter};
 use runtime::Lock;
 use wire::catalog::{Budget, Limits};
@@ -32,7 +31,6 @@ pub(super) struct RatePermit {
     pub(super) budget: BudgetId,
     pub(super) amount: Amount,
     permits: LimitPermits,
-    is_reported: bool,
 }
 
 impl ProviderRates {
@@ -97,13 +95,9 @@ impl Budgets {
             let (mut permits, mut status) =
                 LimitPermits::acquire(queue, &[request], self.shared.host.now()).map_err(exceeded)?;
             permits.confirm(&mut status).await.map_err(exceeded)?;
-            taken.push(RatePermit { budget, amount, permits, is_reported: self.shares_rates() });
+            taken.push(RatePermit { budget, amount, permits });
         }
         Ok(taken)
-    }
-
-    pub(super) fn shares_rates(&self) -> bool {
-        self.shared.host.formats().supports(Feature::SharedAccountRates)
     }
 }
 
@@ -115,7 +109,7 @@ pub(super) fn settle(rates: &mut Vec<RatePermit>, actual: &[(BudgetId, Amount)])
             return true;
         };
         rate.permits.settle(cost.0);
-        if rate.is_reported && cost > Amount::ZERO {
+        if cost > Amount::ZERO {
             charges.push(Charge { budget, window: WindowId::OPEN, amount: Amount::ZERO, overrun: cost });
         }
         false

@@ -302,7 +302,7 @@ impl World {
         let registered = ledger.register(&edge(), 1, None, None);
         let RegisterOutcome::Welcome { incarnation, .. } = registered else { panic!("{registered:?}") };
         purse.install(&budgets(limit));
-        purse.welcome(&Welcome { level: 1, era: Era(0), incarnation });
+        purse.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation });
         Self { host, purse, ledger: runtime::Lock::new(ledger), stopper, _keeping: keeping }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Feature, Only};
+use base::Only;
 use mesh::{MeshConnection, MeshError};
 use runtime::Host;
 use wire::clock::{AgreedTime, ClockReport};
@@ -10,18 +10,12 @@ use wire::control::StreamPurpose;
 use wire::frame::FrameKind;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval during a session's first [`INTERVAL`], in which a new edge learns the format level.
-const STARTUP_INTERVAL: Duration = Duration::from_millis(20);
 /// A slower reply says too little about the time.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(2);
 /// A clock that is this far off is logged, in seconds.
 const WARNING_S: u64 = 5;
 
 pub(super) async fn follow(host: &Host, connection: &MeshConnection) -> ! {
-    let started = host.now();
-    while !host.formats().supports(Feature::MeshClock) {
-        host.sleep(if host.now() < started + INTERVAL { STARTUP_INTERVAL } else { INTERVAL }).await;
-    }
     loop {
         let Err(error) = compare(host, connection).await;
         tracing::debug!(%error, "failed to compare clocks with central");

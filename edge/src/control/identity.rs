@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::{Feature, Role, WallMs};
+use base::{Role, WallMs};
 use mesh::{ConnectionPurpose, MeshError};
 use runtime::StopHandle;
 use serde::de::DeserializeOwned;
@@ -76,7 +76,7 @@ impl ControlClient {
                     _other => retry.backoff = RECONNECT_BACKOFF.first,
                 }
             }
-            while self.options.deregister && self.host.formats().supports(Feature::IdentityRequests) {
+            while self.options.deregister {
                 let has_bucket = self.options.has_bucket.into();
                 let request = IdentityRequest::Deregister { boot: self.session.boot(), has_bucket };
                 match self.request(&DEREGISTRATION, request).await {

@@ -1,6 +1,4 @@
 //! Persists the format level in force, so that an edge that restarts without central keeps using it.
-//!
-//! The file exists only above level 1, and a release that knows only level 1 ignores it.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -18,7 +16,9 @@ pub(super) async fn restore(host: &Host, data: &Path) {
     match host.disk().read(&path(data)).await {
         Ok(bytes) => match std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok()) {
             Some(level) => drop(host.formats().raise(level)),
-            None => tracing::warn!("the saved format level is damaged; using level 1 until central answers"),
+            None => {
+                tracing::warn!("the saved format level is damaged; using the lowest until central answers")
+            }
         },
         Err(absent) if absent.kind() == ErrorKind::NotFound => {}
         Err(error) => tracing::warn!(%error, "cannot read the saved format level"),

@@ -1,14 +1,13 @@
 //! Persists the last snapshot atomically, with a checksum and the time at which central last confirmed it as current.
 //!
-//! File at level 1: `PSNP`, format version, CRC32C of the rest (both big-endian u32), then the encoded contents. The first
-//! release reads only this form, so each change rewrites it. From level 2 on, changes are [`appended`].
+//! Changes are [`appended`] to the file. One of level 1 is only read: `PSNP`, format version, CRC32C of the rest (both
+//! big-endian u32), then the encoded contents.
 
 mod appended;
 
 use std::path::Path;
 use std::time::Duration;
 
-use base::level::FIRST_LEVEL;
 use base::{Epoch, Stamp, WallMs};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use runtime::{Host, StopToken};
@@ -28,7 +27,7 @@ const HEADER: usize = 12;
 /// Interval at which the confirmation time is saved when nothing else changes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Contents of the snapshot file at level 1, the only form that the first release reads.
+/// Contents of the snapshot file at level 1.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SnapshotFileV1 {
     stamp: Stamp,
@@ -52,12 +51,6 @@ impl From<SnapshotFileV1> for SavedSnapshot {
         let mut catalog = Catalog { epoch: saved.epoch, ..Catalog::default() };
         saved.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
         Self { stamp: saved.stamp, confirmed_at: saved.confirmed_at, catalog, nodes: saved.nodes }
-    }
-}
-
-impl From<SavedSnapshot> for SnapshotFileV1 {
-    fn from(SavedSnapshot { stamp, confirmed_at, catalog, nodes }: SavedSnapshot) -> Self {
-        Self { stamp, epoch: catalog.epoch, confirmed_at, objects: catalog.objects().collect(), nodes }
     }
 }
 
@@ -127,10 +120,6 @@ async fn write(
         catalog: snapshot.catalog().clone(),
         nodes: snapshots.nodes().to_vec(),
     };
-    if host.formats().in_force() == FIRST_LEVEL {
-        let bytes = encode_on_compute_pool(host, move || format(&SnapshotFileV1::from(contents))).await?;
-        return replace(host, path, bytes).await;
-    }
     *appender = Some(match appender.take() {
         Some(open) => open.append(host, path, contents).await?,
         None => SnapshotAppender::create(host, path, contents).await?,

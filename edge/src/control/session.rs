@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Feature, Incarnation, Mono, Since, Stamp};
+use base::level::MIN_LEVEL;
+use base::{Epoch, Incarnation, Mono, Since, Stamp};
 use edge_core::delivery::DeliveryWindow;
 use runtime::{Host, Lock, StopToken};
 use telemetry::metrics::UnknownUsageMetrics;
@@ -227,6 +228,11 @@ impl ControlSession {
     /// The reason for ending the session.
     pub(super) fn incoming(&self, message: ToEdge) -> Result<SessionStep, String> {
         match message {
+            ToEdge::Welcome(wire::control::Welcome { level, .. }) if level < MIN_LEVEL => {
+                return Err(format!(
+                    "the mesh uses format level {level}; upgrade its central nodes, or run `portolan nodes level {MIN_LEVEL}`"
+                ));
+            }
             ToEdge::Welcome(welcome) => {
                 self.raise_level(welcome.level);
                 self.budgets.welcome(&welcome);
@@ -317,12 +323,11 @@ impl ControlSession {
     }
 
     fn receipts(&self, state: &mut SessionState, now: Mono, messages: &mut Vec<ToCentral>) {
-        let may_open_streams = self.host.formats().supports(Feature::ReceiptStreams);
         for (incarnation, acked) in self.budgets.unsent() {
             let window = state.sent.entry(incarnation).or_default();
             let durable = self.budgets.durable_end(incarnation);
             window.update(now, acked);
-            while let Some(next) = window.next_batch(durable, may_open_streams)
+            while let Some(next) = window.next_batch(durable)
                 && let Some(batch) = self.budgets.batch(incarnation, next.first, next.limit)
             {
                 let end = batch.end();

@@ -14,7 +14,7 @@ pub(crate) const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
 /// Carries the key for the gateway, which leaves the usual headers to the client's own credential for a provider.
 pub(crate) const GATEWAY_KEY: &str = "x-portolan-api-key";
 
-/// Azure's header. Earlier releases ignored it, so it counts only if no other key is sent.
+/// Azure's header. It counts only if no other key is sent.
 pub(crate) const AZURE_KEY_HEADER: &str = "api-key";
 
 /// Identifies the conversation, so that its calls reach a warm prompt cache.

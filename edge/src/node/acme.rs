@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Mono, Name, Only, Role};
+use base::{Mono, Name, Only, Role};
 use geodns::LiveZone;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock, StopToken};
@@ -167,8 +167,7 @@ impl AcmeResponder {
 
     async fn subscribe(self: Arc<Self>, host: Host, links: PeerLinks, central: Name) {
         loop {
-            if host.formats().supports(Feature::Acme)
-                && let Some(connection) = links.live(&central)
+            if let Some(connection) = links.live(&central)
                 && let Err(error) = self.receive(&connection).await
             {
                 tracing::debug!(%central, %error, "an ACME subscription ended");

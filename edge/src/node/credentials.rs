@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Feature, Name, Only, Role};
+use base::{Name, Only, Role};
 use egress::Egress;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, StopToken};
@@ -71,11 +71,10 @@ pub(super) struct CredentialSubscriber {
 }
 
 impl CredentialSubscriber {
-    /// Whether the edge has a set and uses it. Always true at a format level at which central sends none.
+    /// Whether the edge has a set and uses it.
     pub(super) fn is_in_effect(&self, edge: &Edge) -> bool {
-        let is_applied = || edge.guardrails.credentials.load().is_same(&self.held.borrow());
-        !self.host.formats().supports(Feature::CredentialDelivery)
-            || (self.has_set.load(Ordering::Acquire) && is_applied())
+        self.has_set.load(Ordering::Acquire)
+            && edge.guardrails.credentials.load().is_same(&self.held.borrow())
     }
 
     /// Keeps one subscription at each central node.
@@ -106,8 +105,7 @@ impl CredentialSubscriber {
     async fn subscribe(self, central: Name) {
         let warm_up_end = self.host.now() + WARM_UP_TIMEOUT;
         loop {
-            if self.host.formats().supports(Feature::CredentialDelivery)
-                && let Some(connection) = self.links.live(&central)
+            if let Some(connection) = self.links.live(&central)
                 && let Err(error) = self.receive(&connection).await
             {
                 tracing::debug!(%central, %error, "a credential subscription ended");

@@ -129,10 +129,6 @@ impl PlacementAgent {
         };
         let mut reconciler = self.reconciler.lock();
         let added = reconciler.reconcile(&goals, host.now(), host.wall(), new_name);
-        // Until the upgrade of the mesh is final, release 0.3 must be able to read the roster.
-        if host.formats().in_force() < 4 {
-            return added;
-        }
         let complete = |added: RosterEntry| {
             let previous_version = reconciler.previous_version(&added.placed.model);
             let entry = reconciler.roster.get(&added.placed.name)?;

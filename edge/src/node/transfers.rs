@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Only, Role};
+use base::{Only, Role};
 use edge_core::wallet::CreditRegion;
 use mesh::{FrameSender, MeshConnection, MeshError};
 use runtime::StopToken;
@@ -62,7 +62,7 @@ fn region(edge: &Edge) -> Option<CreditRegion> {
     let siblings = edges.iter().filter(|node| node.region == edge.node.region && node.name != edge.node.name);
     let siblings: Vec<_> = siblings.map(|node| node.name.clone()).collect();
     let ends_with_central = edge.node.own_relay.is_some() && central.len() <= 1 && siblings.is_empty();
-    (edge.host.formats().supports(Feature::CreditTransfers) && !ends_with_central).then(|| CreditRegion {
+    (!ends_with_central).then(|| CreditRegion {
         own: edge.node.name.clone(),
         siblings,
         regions: edges.iter().map(|node| &node.region).collect::<BTreeSet<_>>().len(),

@@ -7,7 +7,7 @@ pub(crate) mod tap;
 
 use std::sync::Arc;
 
-use base::{Feature, KeyHash, Mono, RequestId, WallMs};
+use base::{KeyHash, Mono, RequestId, WallMs};
 use egress::call::headers::passes_to_upstream;
 use http::{HeaderMap, HeaderValue};
 use telemetry::trace::TraceContext;
@@ -57,9 +57,6 @@ pub(crate) struct Arrival {
     pub(crate) overrides: Overrides,
     /// Whether the client asked for the cost at the end of a stream.
     pub(crate) wants_cost: bool,
-    /// Whether upstreams of the Responses dialect answer in their own format. Nodes of the first release cannot pass
-    /// that on, so it needs format level 2.
-    pub(crate) native_responses: bool,
     /// Set if the client asked for a background response. The call itself is then a stream.
     pub(crate) background: Option<BackgroundMode>,
     /// The call's trace context.
@@ -139,7 +136,6 @@ impl Arrival {
             has_options,
             debug: false,
             overrides: Overrides::default(),
-            native_responses: node.host.formats().supports(Feature::NativeResponses),
             trace,
             parent,
             background: None,

@@ -115,8 +115,6 @@ pub(crate) struct ParsedCall {
     continuation: Option<Box<Continuation>>,
     /// Features that the call uses but that are disabled.
     disabled_features: BTreeSet<CallFeature>,
-    /// See [`Arrival::native_responses`].
-    native_responses: bool,
     content: OnceLock<dialect::view::ContentKinds>,
     /// Whether providers' tools that the caller may not use were removed.
     has_lost_tools: bool,
@@ -230,7 +228,6 @@ impl ParsedCall {
             flex_providers: Vec::new(),
             continuation: None,
             disabled_features: BTreeSet::new(),
-            native_responses: false,
             content: OnceLock::new(),
             has_lost_tools: false,
             has_several_issuers: false,
@@ -250,10 +247,8 @@ impl ParsedCall {
     pub(crate) fn resolve(
         &mut self,
         routes: &RouteTable,
-        native_responses: bool,
         with_canaries: fn(&ResolvedRoute, &RouteTable) -> Option<ResolvedRoute>,
     ) -> Result<(), ConversionError> {
-        self.native_responses = native_responses;
         self.undated = Some(routes.resolve(&self.scanned.model))
             .filter(|name| *name != self.scanned.model)
             .map(str::to_owned);
@@ -279,7 +274,7 @@ impl ParsedCall {
             (ClientApi::Anthropic, Dialect::Anthropic) | (ClientApi::Gemini, Dialect::Gemini) => {
                 self.operation == Operation::Chat
             }
-            (api, Dialect::Responses) if self.native_responses => api == ClientApi::Responses,
+            (api, Dialect::Responses) => api == ClientApi::Responses,
             (_, Dialect::Anthropic | Dialect::Gemini) => false,
             // An adapter always returns vectors as numbers, whatever encoding was requested.
             (api, dialect) => {
@@ -435,7 +430,7 @@ pub(crate) fn outbound(
     let configured = timeouts::of_model(model, arrival);
     let timeouts = timeouts::for_attempt(configured, call.operation, call.stream(), elapsed)
         .ok_or(OutboundError::DeadlineExceeded)?;
-    let target = egress::target_of(model.dialect, call.native_responses);
+    let target = egress::target_of(model.dialect);
     let write = || call.serialize_repaired(BoundedModel { model, bound }, repair);
     let SerializedCall { body, mut losses, names, is_json_by_instruction, encoding, content_headers, .. } =
         written.map_or_else(write, |written| *written.0).map_err(OutboundError::Unsupported)?;
@@ -499,7 +494,7 @@ pub(crate) fn outbound(
         input: bound.likely,
         session: prompt.key(),
         prompt: prompt.into(),
-        native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
+        native_responses: (model.dialect == Dialect::Responses).into(),
         is_compaction: call.is_compaction().into(),
         batch_line: line.map(|line| call.note_tier(line, BoundedModel { model, bound })).into(),
         wildcard_match: attempt.candidate.name_in_pool().map(str::to_owned).into(),

@@ -10,7 +10,6 @@ mod record;
 
 use std::sync::Arc;
 
-use base::Feature;
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::view::ids::RequestIds;
@@ -92,10 +91,6 @@ async fn read_expanded(
         && target.verb == CallKind::Chat;
     references.background = request.background().filter(|_mode| may_detach);
     let is_detached = references.background.is_some();
-    if is_detached && !host.formats().supports(Feature::BackgroundResponses) {
-        let hint = "needs format level 3; use `stream`, or ask your operator to finish the upgrade";
-        return Err(dialect::canon::ConversionError::new("background", hint).into());
-    }
     let is_stored = target.verb == CallKind::Chat && request.is_stored();
     let is_excluded = is_stored && !expand::stores_responses(store, caller);
     // Most clients never refer to a response again, so a full store refuses only those that show that they will.

@@ -37,7 +37,7 @@ pub(crate) mod wait_group;
 
 use std::sync::Arc;
 
-use base::{Blame, Code, Feature, Mono, Name, RequestId, Since, Usage};
+use base::{Blame, Code, Mono, Name, RequestId, Since, Usage};
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::canon::LossReport;
@@ -423,7 +423,7 @@ impl OpenCall {
         if !self.details.stream || !self.arrival.operation.is_capped() {
             return;
         }
-        let target = egress::target_of(attempt.candidate.model.dialect, self.arrival.native_responses);
+        let target = egress::target_of(attempt.candidate.model.dialect);
         let mut output = self.billing.output.take().unwrap_or_else(|| self.new_output());
         target.for_each_output_text(events, |text| {
             output.add(text);
@@ -515,11 +515,7 @@ impl OpenCall {
         let principal = self.caller.principal();
         let (model, requested_model) = self.receipt_names();
         let attributes = self.attributes();
-        // The previous release must be able to read this edge's files until the mesh is upgraded.
-        let is_detailed = self.services.node.host.formats().supports(Feature::DetailedPrices);
-        let usage = if is_detailed { bill.usage } else { Usage { media: Since::default(), ..bill.usage } };
-        let tags =
-            Some(&self.arrival.attribution.tags).filter(|sent| is_detailed && **sent != attributes.tags);
+        let tags = Some(&self.arrival.attribution.tags).filter(|sent| **sent != attributes.tags);
         Receipt {
             request: self.arrival.request,
             kind: if self.arrival.shadow_of().is_some() { ReceiptKind::Shadow } else { ReceiptKind::Call },
@@ -536,7 +532,7 @@ impl OpenCall {
             provider: self.attempts.provider(),
             provider_key: self.attempts.provider_key.clone(),
             attempts: self.attempts.count,
-            usage,
+            usage: bill.usage,
             estimated: bill.estimated,
             price_from: bill.price_from,
             cost: bill.cost,
@@ -551,7 +547,7 @@ impl OpenCall {
                 tool: self.billing.tool.clone(),
                 all_tags: Since(tags.cloned().unwrap_or_default()),
                 attributes: Since(attributes),
-                unpriced: Since(is_detailed && self.is_unpriced(bill)),
+                unpriced: Since(self.is_unpriced(bill)),
                 prompt_cache_saved: Since(
                     self.price().map_or(0, |price| price.prompt_cache_saving(&bill.usage)),
                 ),

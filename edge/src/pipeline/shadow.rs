@@ -232,11 +232,10 @@ impl ShadowCopy {
             call.filter(|call| !call.may_have_effects()).map(Box::new)
         });
         let mut call = reading.await.ok().flatten().ok_or(DropReason::Ineligible)?;
-        if let Some(parsing) = call.prepare_conversion(host, caller.routes(), arrival.native_responses) {
+        if let Some(parsing) = call.prepare_conversion(host, caller.routes()) {
             parsing.await;
         }
-        if call.resolve(caller.routes(), arrival.native_responses, routing::rollouts::with_canaries).is_err()
-        {
+        if call.resolve(caller.routes(), routing::rollouts::with_canaries).is_err() {
             return Err(DropReason::Ineligible);
         }
         let resolved_route = Arc::new(ResolvedRoute::of_model(candidate));

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Name, TenantId, TenantName};
+use base::{Name, TenantId, TenantName};
 use egress::{Egress, MemoryBudget};
 use runtime::{Lock, StopToken};
 use telemetry::metrics::StoreMetrics;
@@ -182,12 +182,6 @@ impl ResponseStore {
                 .peek(&tenant.name, id)
                 .is_some_and(|(_, entry, _)| entry.record.tenant_id() == *tenant)
         })
-    }
-
-    /// The `owner` of a new record. Edges below level 3 could not read one.
-    pub(crate) fn stored_owner(&self, owner: &ObjectOwner) -> Option<ObjectOwner> {
-        let is_readable = self.node.host.formats().supports(Feature::TenantGenerations);
-        (is_readable || owner.tenant.generation != 0).then(|| owner.clone())
     }
 
     /// Removes the records of the tenants that are deleted.

@@ -39,8 +39,7 @@ struct Neighbour {
 }
 
 impl RegionSteering {
-    /// Whether a node is suspect. Load reports flag that for edges of release 0.3 and earlier, which count any packet as
-    /// a heartbeat.
+    /// Whether a node is suspect.
     pub(crate) fn is_nearly_silent(&self, node: &Name) -> bool {
         self.neighbours.lock().is_deaf_to(node, self.host.now())
     }

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Feature, Only, Role};
+use base::{Only, Role};
 use wire::prompt::PrefixNote;
 use wire::regions::{LoadDatagram, LoadSignal};
 
-use super::{LocalEdge, RegionSteering};
+use super::LocalEdge;
 
 /// The pause after an update, for each edge that got it. It limits an edge to 200 updates a second.
 const PAUSE_PER_SIBLING: Duration = Duration::from_millis(5);
@@ -20,21 +20,18 @@ const DATAGRAM_BYTES: usize = 1_050;
 const SIGNAL_BYTES: usize = 20;
 
 /// Sends changes as they happen, until it is cancelled. `sequence` is that of the latest load report.
-pub(super) async fn send_changes(edge: &LocalEdge, regions: &RegionSteering, sequence: u64) {
+pub(super) async fn send_changes(edge: &LocalEdge, sequence: u64) {
     loop {
         edge.egress.prefixes().changed().await;
         let update = edge.egress.prefixes().take_changes(edge.host.now());
         let nodes = edge.snapshots.nodes();
         let mut datagrams = pack(&in_flight_signals(update.in_flight), update.notes, sequence);
-        if edge.host.formats().supports(Feature::LearnedLimits) {
-            let timings: Vec<_> = update.timings.into_iter().map(Only).map(LoadSignal::Timing).collect();
-            datagrams.extend(pack(&timings, Vec::new(), sequence));
-        }
+        let timings: Vec<_> = update.timings.into_iter().map(Only).map(LoadSignal::Timing).collect();
+        datagrams.extend(pack(&timings, Vec::new(), sequence));
         let siblings = nodes.iter().filter(|node| node.role == Role::Edge && node.region == edge.region);
         let mut pause = Duration::ZERO;
-        for (node, link) in siblings.filter_map(|node| Some((node, edge.mesh.live(&node.name)?))) {
-            for datagram in &mut datagrams {
-                datagram.receives_nothing = regions.is_nearly_silent(&node.name);
+        for link in siblings.filter_map(|node| edge.mesh.live(&node.name)) {
+            for datagram in &datagrams {
                 link.send_datagram(datagram);
             }
             pause += PAUSE_PER_SIBLING;

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, ModelName, Mono, Name, RegionName, Role, Stamp};
+use base::{ModelName, Mono, Name, RegionName, Role, Stamp};
 use egress::{Egress, PoolLoad};
 use runtime::{AbortOnDrop, Host, StopToken};
 use upstream::{BreakerOutcome, RegionalSpeeds};
@@ -121,7 +121,7 @@ impl RegionTicker {
         tokio::select! {
             biased;
             () = stop.requested() => {}
-            () = siblings::send_changes(&self.edge, &self.regions, self.ticks) => {}
+            () = siblings::send_changes(&self.edge, self.ticks) => {}
         }
     }
 
@@ -239,7 +239,7 @@ impl RegionTicker {
     /// Ends the calls to each region that has vanished, so that they move or fail without further delay.
     fn close_lost_regions(&mut self, nodes: &[&NodeAddr], silent: &BTreeSet<Name>) {
         let before = std::mem::take(&mut self.lost);
-        if silent.is_empty() || !self.edge.host.formats().supports(Feature::Detours) {
+        if silent.is_empty() {
             return;
         }
         let detours = self.edge.view.detours.borrow().clone();
@@ -290,9 +290,7 @@ impl RegionTicker {
             loads.push(LoadSignal::Load(pool.id, load));
         }
         let mut in_flight = siblings::in_flight_signals(egress.in_flight());
-        if self.edge.host.formats().supports(Feature::PeerSignals) {
-            in_flight.push(LoadSignal::Impairments(base::Only(self.regions.readiness.lock().report())));
-        }
+        in_flight.push(LoadSignal::Impairments(base::Only(self.regions.readiness.lock().report())));
         for (sibling, impairments, at) in neighbours.impairments() {
             self.regions.readiness.lock().on_report(sibling, impairments, at);
         }
@@ -310,18 +308,16 @@ impl RegionTicker {
         now: Mono,
     ) {
         self.schedule.next_round();
-        let keeps_idle = self.edge.host.formats().supports(Feature::IdleReports);
         let limits = self.limit_signals();
-        let [inside, outside, limits] = [in_flight, loads, &limits]
-            .map(|all| (all, if keeps_idle { self.schedule.active(all) } else { all.to_vec() }));
+        let [inside, outside, limits] =
+            [in_flight, loads, &limits].map(|all| (all, self.schedule.active(all)));
         // One late edge may be the first sign that its whole region is lost.
         let late = edges.iter().filter(|edge| self.regions.neighbours.lock().is_late(&edge.name, now));
         let doubted: BTreeSet<_> = late.map(|edge| &edge.region).collect();
         for (position, edge) in edges.iter().enumerate() {
             let Some(link) = self.edge.mesh.open(&edge.name) else { continue };
             let is_sibling = edge.region == self.edge.region;
-            let is_watched =
-                !keeps_idle || doubted.contains(&edge.region) || self.edge.mesh.calls(&edge.name) > 0;
+            let is_watched = doubted.contains(&edge.region) || self.edge.mesh.calls(&edge.name) > 0;
             let scope = self.schedule.scope(&edge.name, position, edges.len(), is_watched);
             let (all, active) = if is_sibling { &inside } else { &outside };
             let signals = if scope == ReportScope::All { *all } else { active.as_slice() };
@@ -329,7 +325,7 @@ impl RegionTicker {
             for signals in signals.chunks(LoadDatagram::MAX_SIGNALS).chain(probe) {
                 link.send_datagram(&LoadDatagram {
                     sequence: self.ticks,
-                    receives_nothing: self.regions.is_nearly_silent(&edge.name),
+                    receives_nothing: false,
                     signals: signals.to_vec(),
                     prefixes: base::Since::default(),
                 });
@@ -376,20 +372,14 @@ impl RegionTicker {
 
     /// The limits that this edge has learned, for the others of its region.
     fn limit_signals(&self) -> Vec<LoadSignal> {
-        if !self.edge.host.formats().supports(Feature::LearnedLimits) {
-            return Vec::new();
-        }
         let limits = self.edge.egress.learned_limits().into_iter();
         limits.map(|limit| LoadSignal::Limit(base::Only(limit))).collect()
     }
 
     fn send_peer_signals(&self, edge: &NodeAddr, datagrams: Vec<LoadDatagram>) {
-        if self.edge.host.formats().supports(Feature::PeerSignals)
-            && let Some(link) = self.edge.mesh.live(&edge.name)
-        {
-            let receives_nothing = self.regions.is_nearly_silent(&edge.name);
+        if let Some(link) = self.edge.mesh.live(&edge.name) {
             for datagram in datagrams {
-                link.send_datagram(&LoadDatagram { receives_nothing, ..datagram });
+                link.send_datagram(&datagram);
             }
         }
     }

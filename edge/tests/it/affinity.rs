@@ -121,7 +121,6 @@ async fn start(regions: &[&str], serving: &str) -> (Vec<TestEdge>, Vec<MockServe
         edges.push(TestEdge::join(&mesh, region, catalog.clone(), |_, _| {}).await);
     }
     for world in &edges {
-        world.host.formats().raise(3);
         world.edge.snapshots.install_nodes(edges.iter().map(|edge| edge.address.clone()).collect());
     }
     (edges, servers)

@@ -15,14 +15,6 @@ const MESSAGES: &str = "/v1/messages";
 const EMBEDDINGS: &str = "/v1/embeddings";
 const QUIET: &str = "serving: {probe: false}";
 
-async fn at_level_2(model: &str) -> TwoEdgeSetup {
-    let stage = Box::pin(TwoEdgeSetup::start(model)).await;
-    for world in [&stage.here, &stage.there] {
-        world.host.formats().raise(2);
-    }
-    stage
-}
-
 fn request_body(more: &Value) -> String {
     let mut body = json!({"model": "m", "max_tokens": 50, "messages": [{"role": "user", "content": "hi"}]});
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -66,7 +58,8 @@ async fn the_usage_of_an_abandoned_preamble_is_not_charged_to_the_client() {
         ("anthropic", MESSAGES, request_body(&json!({"stream": true})), events(&anthropic)),
         ("responses", "/v1/responses", input, events(&responses)),
     ] {
-        let stage = at_level_2(&format!("{PRICE}, {QUIET}, output_cap: 50, dialect: {dialect}")).await;
+        let stage =
+            TwoEdgeSetup::start(&format!("{PRICE}, {QUIET}, output_cap: 50, dialect: {dialect}")).await;
         let serving = async {
             loop {
                 stage.next_request().await.answer(EVENTS).1.write(stream.clone());
@@ -108,7 +101,7 @@ async fn keep_alives_after_an_event_with_an_id_have_no_blank_line() {
 
 #[tokio::test]
 async fn request_ids_cross_in_both_directions_and_other_headers_only_if_allowed() {
-    let stage = at_level_2(&format!("{PRICE}, {QUIET}, response: {{headers: [X-Acme-*]}}")).await;
+    let stage = TwoEdgeSetup::start(&format!("{PRICE}, {QUIET}, response: {{headers: [X-Acme-*]}}")).await;
     let answer = r#"{"choices":[{"message":{"content":"a"},"finish_reason":"stop"}]}"#;
     for (nth, status, body) in [(1, 200, answer), (2, 400, r#"{"error":{"message":"bad"}}"#)] {
         let serving = async {

@@ -93,7 +93,6 @@ impl Triangle {
         let black_hole = host.datagram(([127, 0, 0, 1], 0).into()).unwrap();
         let cut = NodeAddr { mesh: black_hole.local_addr().unwrap(), ..there.address.clone() };
         for (world, far) in [(&here, &cut), (&middle, &there.address), (&there, &there.address)] {
-            world.host.formats().raise(2);
             world.edge.snapshots.install_nodes(vec![
                 here.address.clone(),
                 middle.address.clone(),

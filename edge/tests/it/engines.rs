@@ -1,12 +1,8 @@
 //! Requests to a model of the preset `vllm`, as its server and its clients see them.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
-use central_core::yaml;
 use http::Request;
 use serde_json::{Value, json};
-use test_kit::fixtures;
 
 use crate::stage::{JSON, PRICE, TwoEdgeSetup, with};
 
@@ -94,22 +90,6 @@ fn an_aborted_generation_is_no_answer() {
     let completions = wire::catalog::Operation::Completions;
     assert!(dialect::openai::check_chat(aborted.as_bytes()).is_err());
     assert!(dialect::openai::results::check(completions, JSON, aborted.as_bytes(), None).is_err());
-}
-
-#[test]
-fn below_level_4_the_presets_add_nothing_and_the_operation_is_refused() {
-    let read = |fields: &str| {
-        let text = format!("models: [{{name: m, {fields}, replicas: [{{url: 'http://gpu'}}]}}]");
-        let sources = [yaml::SourceFile { name: "test".into(), text }];
-        let parsed = yaml::read_at(3, &sources, &fixtures::catalog(), &BTreeSet::new(), &|_secret| {
-            fixtures::hash("sk")
-        });
-        parsed.map(|parsed| parsed.objects)
-    };
-    for preset in ["preset: vllm", "preset: sglang"] {
-        assert_eq!(read(preset).unwrap(), read("dialect: openai").unwrap());
-    }
-    assert!(read("operations: [extension]").unwrap_err()[0].to_string().contains("level 4"));
 }
 
 async fn start(settings: &str) -> TwoEdgeSetup {

@@ -56,7 +56,6 @@ impl GuardedEdge {
     async fn with(yaml: &str, adjust: impl FnOnce(&mut Config)) -> Self {
         compile_detectors();
         let host = Host::real();
-        host.formats().raise(2);
         let model = MockServer::start(&host, Behaviour::Complete).await;
         let guard = MockServer::start(&host, reply(&json!({"action": "NONE"}))).await;
         let budget = Budget { limit: Amount(1 << 40), ..fixtures::budget("all", Unit::NanoUsd) };

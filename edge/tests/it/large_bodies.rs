@@ -73,7 +73,6 @@ pub(super) async fn counting_edge(catalog: Catalog) -> (TestEdge, Arc<JobCounter
         kept: runtime::Lock::default(),
     });
     let host = Host::from_parts(HostParts { tasks: Arc::<JobCounter>::clone(&jobs), ..real });
-    host.formats().raise(2);
     let starting = TestEdge::start_on(host, "http://127.0.0.1:1", |config, own| {
         config.node_limits.body_bytes = 1 << 20;
         *own = catalog;

@@ -23,9 +23,6 @@ async fn ratings_sent_to_another_edge_move_calls_to_the_model_that_clients_prefe
         *catalog = Catalog { models: catalog.models.clone(), ..learning };
     })
     .await;
-    for edge in [&pair.here, &pair.there] {
-        edge.host.formats().raise(2);
-    }
     let mut remote_calls = Vec::new();
     let mut id = String::new();
     for _ in 0..40 {

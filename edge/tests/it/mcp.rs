@@ -120,7 +120,6 @@ struct McpClient {
 
 impl McpClient {
     async fn when_ready(world: &TestEdge) -> Self {
-        world.host.formats().raise(2);
         let secret = KeySecret { version: [0; 12], secret: Some("the mesh's secret".to_owned()) };
         let keys = [("current".parse().unwrap(), secret)].into();
         let issued = UpstreamCredentials { url: String::new(), auth: wire::catalog::Auth::Dialect, keys };

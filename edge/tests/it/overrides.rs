@@ -123,9 +123,6 @@ async fn a_strategy_reorders_a_group_for_one_request() {
 #[tokio::test]
 async fn a_pin_passes_over_the_local_replica_and_a_timeout_holds_in_the_other_region() {
     let setup = TwoEdgeSetup::start("price: {input: 1, output: 1}, output_cap: 64").await;
-    for world in [&setup.here, &setup.there] {
-        world.host.formats().raise(2);
-    }
     let local = MockServer::start(&Host::real(), Behaviour::Complete).await;
     let mut catalog = allowing(setup.here.edge.snapshots.load().catalog().clone());
     let replica = test_kit::fixtures::model("local", &local.url).replicas.remove(0);

@@ -93,7 +93,6 @@ async fn a_route_without_a_live_model_uses_its_last_resort_unless_the_tenant_rep
 routes: [{name: r, targets: [gone], last_resort: b}, {name: s, targets: [a], last_resort: b}]
 tenants: [{name: acme, substitutes: [{model: b, with: [a], when: [always]}]}]";
     let (world, servers) = start(yaml, |_| {}).await;
-    world.host.formats().raise(2);
     let _central = world.fund(&fixtures::budget("all", Unit::NanoUsd));
     let replacing = world.caller();
     let other = world.caller().with_key("sk-other");
@@ -135,7 +134,6 @@ async fn made_up_names_under_a_wildcard_affect_no_other_call_and_no_table() {
         catalog.keys.get_mut("k3").unwrap().models = Some(vec!["own/small-*".parse().unwrap()]);
     })
     .await;
-    world.host.formats().raise(2);
     let _central = world.fund(&fixtures::budget("all", Unit::NanoUsd));
     let caller = world.caller();
     let other = world.caller().with_key("sk-other");
@@ -168,9 +166,6 @@ async fn another_region_puts_the_matched_part_in_the_path_and_an_unpriced_wildca
         "price: {input: 0.001, output: 0.01}, output_cap: 9, serving: {probe: false}, request: {chat_path: '/m/{{model}}/chat'}",
     )
     .await;
-    for world in [&setup.here, &setup.there] {
-        world.host.formats().raise(2);
-    }
     let mut catalog = setup.here.edge.snapshots.load().catalog().clone();
     let priced = catalog.models.get("m").unwrap().clone();
     for (name, price) in [("m/*", priced.price.clone()), ("free/*", None)] {

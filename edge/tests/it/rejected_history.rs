@@ -43,7 +43,6 @@ impl Setup {
         ));
         let validity = std::time::Duration::from_secs(3_600);
         let authority = mesh::pki::create_authority(&host, &"test".parse().unwrap(), validity).unwrap();
-        host.formats().raise(2);
         Self { edge: TestEdge::join_on(host, &authority, "here", catalog, |_, _| {}).await, server }
     }
 

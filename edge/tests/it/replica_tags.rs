@@ -25,9 +25,6 @@ routes:
         untagged.url, tagged.url
     );
     let pair = Pair::with(Behaviour::Complete, |catalog| *catalog = stage::catalog(&yaml)).await;
-    for edge in [&pair.here, &pair.there] {
-        edge.host.formats().raise(2);
-    }
     let caller = pair.here.caller();
     let chat =
         |model: &str| format!(r#"{{"model":"{model}","messages":[{{"role":"user","content":"tagged"}}]}}"#);

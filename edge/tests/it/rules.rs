@@ -463,7 +463,6 @@ async fn stored_turns_stay_where_a_rule_confined_them() {
     };
     let setup = Setup::start(rules, |_| {}).await;
     let (path, body) = REQUESTS[1];
-    setup.world.host.formats().raise(3);
     let first = setup.post(path, body, &[("s", "1")]).await;
     let second = setup.post(path, &next("good", &first), &[]).await;
     let item = json!({"type": "item_reference", "id": second.json()["output"][0]["id"]});

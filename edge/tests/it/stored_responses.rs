@@ -289,16 +289,6 @@ async fn a_response_stays_within_the_residency_of_its_call() {
 }
 
 #[tokio::test]
-async fn below_level_2_edges_are_not_asked_and_unknown_ids_pass() {
-    let mesh = Mesh { level: 1, ..Mesh::start().await };
-    let [here, there] = mesh.pair("").await;
-    let first = respond(&here.caller(), json!({"input": "one"})).await.json();
-    assert_eq!(follow(&there.caller(), &first, "two").await.error().1, "previous_response_not_found");
-    assert_eq!(follow(&here.caller(), &first, "two").await.status, 200);
-    assert_eq!(with_file(&here.caller(), "m", "file-1").await.status, 200);
-}
-
-#[tokio::test]
 async fn responses_survive_a_restart_unless_they_were_deleted_or_damaged() {
     let mesh = Mesh::start().await;
     let data = tempfile::tempdir().unwrap();
@@ -498,38 +488,33 @@ async fn the_items_of_an_unstored_response_keep_their_ids_for_its_tenant() {
 }
 
 #[tokio::test]
-async fn a_response_belongs_to_its_app_at_every_edge_unless_it_is_from_before_level_3() {
-    for (level, status) in [(2, 200), (3, 404)] {
-        let mesh = Mesh { level, ..Mesh::start().await };
-        let edges = mesh.pair("").await;
-        let mut catalog = mesh.catalog("");
-        let own = catalog.keys.values().find(|key| key.tenant.as_str() == "acme").unwrap().clone();
-        let mut app = catalog.apps.get(&(own.tenant.clone(), own.app.clone())).unwrap().clone();
-        app.name = "second".parse().unwrap();
-        let name = app.name.clone();
-        let hash = test_kit::fixtures::hash("sk-second");
-        catalog.apps.insert((own.tenant.clone(), name.clone()), app);
-        catalog.keys.insert(name.clone(), wire::catalog::Key { app: name.clone(), name, hash, ..own });
-        let first = respond(&edges[0].caller(), json!({"input": "one"})).await.json();
+async fn a_response_belongs_to_its_app_at_every_edge() {
+    let mesh = Mesh::start().await;
+    let edges = mesh.pair("").await;
+    let mut catalog = mesh.catalog("");
+    let own = catalog.keys.values().find(|key| key.tenant.as_str() == "acme").unwrap().clone();
+    let mut app = catalog.apps.get(&(own.tenant.clone(), own.app.clone())).unwrap().clone();
+    app.name = "second".parse().unwrap();
+    let name = app.name.clone();
+    let hash = test_kit::fixtures::hash("sk-second");
+    catalog.apps.insert((own.tenant.clone(), name.clone()), app);
+    catalog.keys.insert(name.clone(), wire::catalog::Key { app: name.clone(), name, hash, ..own });
+    let first = respond(&edges[0].caller(), json!({"input": "one"})).await.json();
 
-        for edge in &edges {
-            edge.install(9, catalog.clone()).await;
-            let second = edge.caller().with_key("sk-second");
-            assert_eq!(
-                send(&second, Method::GET, &format!("{}/input_items", path(&first))).await.status,
-                status
-            );
-            assert_eq!(follow(&second, &first, "two").await.status == 200, status == 200);
-        }
-        let deleted = send(&edges[1].caller().with_key("sk-second"), Method::DELETE, &path(&first)).await;
-        assert_eq!(deleted.status, status);
-        assert_eq!(send(&edges[1].caller(), Method::GET, &path(&first)).await.status == 200, status == 404);
+    for edge in &edges {
+        edge.install(9, catalog.clone()).await;
+        let second = edge.caller().with_key("sk-second");
+        assert_eq!(send(&second, Method::GET, &format!("{}/input_items", path(&first))).await.status, 404);
+        assert_ne!(follow(&second, &first, "two").await.status, 200);
     }
+    let deleted = send(&edges[1].caller().with_key("sk-second"), Method::DELETE, &path(&first)).await;
+    assert_eq!(deleted.status, 404);
+    assert_eq!(send(&edges[1].caller(), Method::GET, &path(&first)).await.status, 200);
 }
 
 #[tokio::test]
 async fn an_app_cannot_read_the_responses_of_an_earlier_app_of_its_name() {
-    let mesh = Mesh { level: 3, ..Mesh::start().await };
+    let mesh = Mesh::start().await;
     let edge = mesh.edge("here", "", |_| {}).await;
     let mut catalog = mesh.catalog("");
     let earlier = respond(&edge.caller(), json!({"input": "one"})).await.json();
@@ -544,7 +529,7 @@ async fn an_app_cannot_read_the_responses_of_an_earlier_app_of_its_name() {
 
 #[tokio::test]
 async fn a_bucket_keeps_the_owners_of_provider_ids_and_no_response_of_a_tenant_that_leaves_the_region() {
-    let mesh = Mesh { level: 3, ..Mesh::start().await };
+    let mesh = Mesh::start().await;
     let bucket = Arc::<Lock<TestBucket>>::default();
     let (settings, _resources) = serve_bucket(&bucket).await;
     let with_bucket = |config: &mut Config| config.bucket = Some(settings.clone());
@@ -577,7 +562,7 @@ async fn a_bucket_keeps_the_owners_of_provider_ids_and_no_response_of_a_tenant_t
 
 #[tokio::test]
 async fn an_edge_serves_without_a_bucket_whose_layout_is_too_new_and_leaves_it_alone() {
-    let mesh = Mesh { level: 3, ..Mesh::start().await };
+    let mesh = Mesh::start().await;
     let bucket = Arc::<Lock<TestBucket>>::default();
     let (settings, _resources) = serve_bucket(&bucket).await;
     let with_bucket = |config: &mut Config| config.bucket = Some(settings.clone());
@@ -628,7 +613,7 @@ impl Mesh {
         Self {
             authority: authority.unwrap(),
             server: MockServer::start(&host, Behaviour::Complete).await,
-            level: 2,
+            level: 4,
         }
     }
 

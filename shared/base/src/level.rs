@@ -12,6 +12,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 /// The level of the first release. Payloads at this level carry no level prefix.
 pub const FIRST_LEVEL: u16 = 1;
 
+/// The lowest level at which a mesh runs: that of release 0.4. A leader raises older data to it before anything else.
+pub const MIN_LEVEL: u16 = 4;
+
 /// The newest level that this build supports.
 pub const NEWEST_LEVEL: u16 = 5;
 

@@ -389,18 +389,6 @@ impl Price {
             from.max(minute)
         })
     }
-
-    /// Leaves out hours, and counts media as text at the dearer rate, for a mesh below format level 4.
-    pub fn simplify(&mut self) {
-        self.versions.retain(|version| version.hours.is_empty());
-        for version in &mut self.versions {
-            version.for_each_rates(|rates| {
-                let media = std::mem::take(&mut rates.media.0);
-                rates.input = rates.input.max(media.image_input.max(media.video_input).unwrap_or_default());
-                rates.cached_input = rates.cached_input.max(media.cached_audio).max(media.cached_image);
-            });
-        }
-    }
 }
 
 /// The cost of `total` tokens, in millionths of a nano-dollar: each kind at its own rate, in order, and the rest at the

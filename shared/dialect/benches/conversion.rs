@@ -12,8 +12,7 @@ use dialect::canon::{
 use dialect::fit::{FitTarget, fit_call, fit_passthrough};
 use dialect::openai::responses::EchoedSettings;
 use dialect::{
-    ApiAdapter, ClientApi, ClientFormat, ResponseDefaults, StreamTranscoder, StreamTranslator, UpstreamApi,
-    UpstreamStreamMeter, UrlParams,
+    ClientApi, ClientFormat, ResponseDefaults, StreamTranslator, UpstreamApi, UpstreamStreamMeter, UrlParams,
 };
 use json::framing::sse::SseSplitter;
 use wire::catalog::Dialect;
@@ -143,15 +142,6 @@ fn events(criterion: &mut Criterion) {
             });
         }
     }
-    let mut source = translator(UpstreamApi::Openai, ClientApi::Responses);
-    let stream: Vec<Bytes> = (0..EVENTS).map(|_nth| source.push(&CHUNK.into()).unwrap()).collect();
-    group.bench_function("Responses adapted at level 1", |bencher| {
-        bencher.iter(|| {
-            let stamp = dialect::openai::chat::OpenaiResponseDefaults { id: "id", created: 0, model: "m" };
-            let mut transcoder = StreamTranscoder::new(&ApiAdapter::Responses, false, &stamp, LIMIT).unwrap();
-            stream.iter().for_each(|read| assert!(!transcoder.push(read).is_empty()));
-        });
-    });
     group.finish();
 }
 

@@ -18,7 +18,6 @@ use crate::canon::{
     LossReport, ResponseAssembler, ToolChoice, ToolDefinition,
 };
 use crate::openai::chat::{OpenaiResponseDefaults, write_response};
-use crate::openai::responses::target as responses;
 use crate::openai::{BadResponseError, StreamReadError, UpstreamError};
 use crate::{UpstreamApi, bedrock, cohere, mapped, ollama, openai};
 pub use transcoder::StreamTranscoder;
@@ -31,8 +30,6 @@ pub(crate) const NO_PARAMETER: FeatureSupport = FeatureSupport::Dropped("this AP
 /// An upstream-only API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApiAdapter {
-    /// OpenAI's Responses API, for calls that expect a chat completion: those of a mesh at format level 1.
-    Responses,
     /// Amazon Bedrock's Converse API.
     Bedrock,
     /// Cohere's API.
@@ -50,6 +47,7 @@ impl ApiAdapter {
     pub fn for_dialect(dialect: Dialect, mapping: Option<&Arc<Mapping>>) -> Option<Self> {
         match dialect {
             Dialect::Openai
+            | Dialect::Responses
             | Dialect::Anthropic
             | Dialect::Gemini
             | Dialect::Kserve
@@ -59,7 +57,6 @@ impl ApiAdapter {
             | Dialect::Mcp => None,
             Dialect::Cohere => Some(Self::Cohere),
             Dialect::Ollama => Some(Self::Ollama),
-            Dialect::Responses => Some(Self::Responses),
             Dialect::Bedrock => Some(Self::Bedrock),
             Dialect::Mapped => mapping.cloned().map(Self::Mapped),
         }
@@ -70,13 +67,13 @@ impl ApiAdapter {
     /// # Errors
     /// [`ConversionError`] names the field that the API cannot express.
     pub fn write_call(&self, call: &ChatCall, losses: &mut LossReport) -> Result<Vec<u8>, ConversionError> {
-        let mut body = match self {
-            Self::Responses => responses::write_call(call, losses)?,
-            Self::Bedrock => bedrock::write_call(call, losses)?.into(),
-            Self::Cohere => cohere::write_call(call, losses)?.into(),
-            Self::Ollama => ollama::write_call(call, losses)?.into(),
-            Self::Mapped(mapping) => mapped::write_call(mapping, call, losses)?.into(),
-        };
+        let mut body: json::tree::Json<'_> = match self {
+            Self::Bedrock => bedrock::write_call(call, losses)?,
+            Self::Cohere => cohere::write_call(call, losses)?,
+            Self::Ollama => ollama::write_call(call, losses)?,
+            Self::Mapped(mapping) => mapped::write_call(mapping, call, losses)?,
+        }
+        .into();
         if let (Some(fields), None) = (body.as_object_mut(), self.mapping()) {
             crate::canon::put_conversation_last(fields);
         }
@@ -134,7 +131,6 @@ impl ApiAdapter {
 
     fn read_into(&self, body: &Value, id: &str, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
         match self {
-            Self::Responses => responses::read_response(body, builder),
             Self::Bedrock => bedrock::read_response(body, builder),
             Self::Cohere => cohere::read_response(body, builder),
             Self::Ollama => ollama::OllamaReader::new(id).read(body, builder),
@@ -167,7 +163,7 @@ impl ApiAdapter {
     #[must_use]
     pub fn upstream_error(&self, body: &[u8]) -> Option<UpstreamError> {
         let described = match self {
-            Self::Responses | Self::Bedrock | Self::Cohere | Self::Ollama => None,
+            Self::Bedrock | Self::Cohere | Self::Ollama => None,
             Self::Mapped(mapping) => values::parse(body).ok().and_then(|body| mapped::error(mapping, &body)),
         };
         described.or_else(|| Some(UpstreamError { status: None, ..openai::upstream_error(body)? }))

@@ -167,7 +167,11 @@ impl UpstreamApi {
     ) -> Result<Vec<u8>, ConversionError> {
         match self {
             Self::Openai => openai::chat::write_call(call, CapField::default(), losses),
-            Self::Responses => crate::ApiAdapter::Responses.write_call(call, losses),
+            Self::Responses => {
+                let mut body = openai::responses::target::write_call(call, losses)?;
+                body.as_object_mut().into_iter().for_each(crate::canon::put_conversation_last);
+                Ok(body.to_bytes())
+            }
             Self::Anthropic => {
                 let thinking_mode = anthropic::ThinkingMode::of(call);
                 anthropic::write_call(

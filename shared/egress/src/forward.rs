@@ -146,7 +146,7 @@ impl Egress {
         let mut ongoing = CancelGuard { host, sent: false, streams: None, progress };
         let timeouts = AttemptTimeouts::new(call, host.now());
         let stream = call.stream && call.operation.uses_sse();
-        let target = target_of(call.dialect, *call.native_responses);
+        let target = target_of(call.dialect);
         let opened = host.timeout(stream_timeout(call), connection.open(StreamPurpose::Call)).await;
         let Ok(Ok(streams)) = opened else {
             ongoing.disarm();
@@ -262,9 +262,7 @@ async fn begin(
     // The serving node buffers no larger body, so that is streamed like an upload.
     let parts = body.parts().filter(|_parts| body.size() <= shared.options.max_request as u64);
     let mut frame = match parts {
-        Some(parts)
-            if body.size() >= MIN_ENCODED_BYTES as u64 && encoding::is_distant(shared, connection) =>
-        {
+        Some(parts) if body.size() >= MIN_ENCODED_BYTES as u64 && encoding::is_distant(connection) => {
             Box::pin(BlockSender::new(shared, connection, call, parts).exchange(streams, sent)).await?
         }
         Some(_) | None => {
@@ -425,8 +423,7 @@ impl ForwardedBody {
     }
 
     /// Reads until the tail arrives. The call is cancelled by resetting only the sending direction, after which the
-    /// serving node sends its tail. A node of the first release resets its own direction instead and reports no usage,
-    /// so a finished response first gets [`END_GRACE`].
+    /// serving node sends its tail. A finished response first gets [`END_GRACE`].
     pub(crate) async fn cancel(mut self: Box<Self>, mut unsent: impl FnMut(&Bytes)) -> CallTail {
         let host = self.deadline.timer.host().clone();
         let mut remaining = TAIL_TIMEOUT;

@@ -150,7 +150,8 @@ impl Egress {
                 Ok(AttemptResponse { status, headers, content }) => {
                     let Some(succeeded) = history.disarm() else { break };
                     let provider_key = succeeded.key.clone();
-                    let may_store = *call.native_responses && call.serve_at == ServeAt::Replicas;
+                    let may_store = call.dialect == wire::catalog::Dialect::Responses
+                        && call.serve_at == ServeAt::Replicas;
                     let replica = may_store.then(|| instance.spec.name.clone());
                     let notes = mem::take(&mut history.notes);
                     let body =

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use base::{Feature, Mono, Priority};
+use base::{Mono, Priority};
 use runtime::{Host, Lock};
 use telemetry::metrics::SharedLimitMetrics;
 use tokio::sync::{Notify, oneshot};
@@ -157,10 +157,6 @@ impl SharedLimits {
             LimitScope::Mesh if tier != LimitTier::Replica => None,
             LimitScope::Region | LimitScope::Mesh => Some(&node.me.region),
         };
-        // Below the feature's level, only a coordinator's own queue would be known to have batch calls.
-        let knows_priorities = node.host.formats().supports(Feature::QueuePriorities);
-        let queues_as =
-            queues_as.map(|priority| if knows_priorities { priority } else { Priority::Interactive });
         let includes_central = tier == LimitTier::ProviderKey;
         let applying =
             limits.configured().filter(move |(kind, _limit)| stream || *kind != LimitKind::Streams);

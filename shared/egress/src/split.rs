@@ -67,7 +67,7 @@ impl Egress {
             }
         }
         let bytes = bodies.iter().map(Bytes::len).sum();
-        let api = crate::target_of(call.dialect, false);
+        let api = crate::target_of(call.dialect);
         let joined = host.compute_if_large(bytes, move || dialect::join_embeddings(api, &bodies)).await;
         let Some(((mut response, tail), body)) = last.zip(joined.ok().flatten()) else {
             return Err(CallError::aborted(

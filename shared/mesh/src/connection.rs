@@ -20,7 +20,7 @@ use wire::frame::FrameKind;
 use crate::flow::{FlowControl, WindowBudget};
 use crate::liveness::{AckSample, Liveness};
 use crate::stall::StallDetector;
-use crate::transport::{CLOSED, MeshVersion, STREAM_LIMIT_RAISE_AT};
+use crate::transport::{CLOSED, STREAM_LIMIT_RAISE_AT};
 use crate::{ConnectionPurpose, FrameReceiver, FrameSender, MeshError, NodeIdentity};
 
 /// A stream is dropped if its first frame does not arrive within this time.
@@ -82,8 +82,7 @@ struct ConnectionInner {
     /// Number of streams that the peer has opened.
     accepted: AtomicU32,
     liveness: Arc<Liveness>,
-    /// Absent in version 1, where QUIC's fixed windows apply.
-    flow: Option<Arc<FlowControl>>,
+    flow: Arc<FlowControl>,
 }
 
 impl MeshConnection {
@@ -92,15 +91,13 @@ impl MeshConnection {
         quinn: quinn::Connection,
         peer: NodeIdentity,
         purpose: ConnectionPurpose,
-        version: MeshVersion,
         context: &ConnectionContext,
     ) -> Self {
         let budget = match purpose {
             ConnectionPurpose::Calls => &context.call_windows,
             ConnectionPurpose::Consensus => &context.consensus_windows,
         };
-        let flow =
-            (version == MeshVersion::V2).then(|| FlowControl::start(&host, &quinn, Arc::clone(budget)));
+        let flow = FlowControl::start(&host, &quinn, Arc::clone(budget));
         let openings = Mutex::new(FuturesUnordered::new());
         let accepted = AtomicU32::new(0);
         let established = host.now();
@@ -219,19 +216,13 @@ impl MeshConnection {
         !self.shared.liveness.is_stale() && self.is_open()
     }
 
-    pub(crate) fn host(&self) -> &Host {
-        &self.shared.host
-    }
-
     pub(crate) fn liveness(&self) -> &Liveness {
         &self.shared.liveness
     }
 
     /// Updates flow control and the failure detector.
     pub(crate) fn tick(&self) {
-        if let Some(flow) = &self.shared.flow {
-            flow.tick();
-        }
+        self.shared.flow.tick();
         self.silence();
         if let Some(reason) = self.shared.liveness.tick() {
             self.close(reason);
@@ -274,7 +265,7 @@ impl MeshConnection {
         self.shared.quinn.close(CLOSED, reason.as_bytes());
     }
 
-    /// A handle of the same connection whose new streams the peer forwards to `node`. Needs format level 2.
+    /// A handle of the same connection whose new streams the peer forwards to `node`.
     #[must_use]
     pub fn toward(self, node: Name) -> Self {
         Self { onward: Some(node), ..self }
@@ -286,7 +277,7 @@ impl MeshConnection {
         self.onward.as_ref()
     }
 
-    /// Opens a stream and waits for the other end's reply. Needs format level 2.
+    /// Opens a stream and waits for the other end's reply.
     ///
     /// # Errors
     /// [`MeshError`] if the stream ends without the reply.

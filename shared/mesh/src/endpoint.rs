@@ -20,7 +20,7 @@ use crate::connection::{ConnectionContext, WeakConnection, peer_certificate};
 use crate::duplication::{DuplicatingSocket, DuplicationBudget};
 use crate::join::{self, JoinAttempt, JoinQueue};
 use crate::stall::StallDetector;
-use crate::transport::{CLOSED, MeshVersion, REFUSED, TokenTime, endpoint_config, transport, transport_to};
+use crate::transport::{CLOSED, Dialler, REFUSED, TokenTime, endpoint_config, transport, transport_to};
 use crate::{
     ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, NodeCredentials, NodeIdentity, PeerCheck,
     PeerDirectory, PeerRejection, tls,
@@ -75,14 +75,15 @@ impl MeshEndpoint {
         let socket = host.datagram(at).map_err(|error| failed(error.to_string()))?;
         let duplication = DuplicationBudget::default();
         let socket = Arc::new(DuplicatingSocket { socket, budget: duplication.clone() });
-        let server =
-            |version| server_config(host, &credentials, version).map_err(|error| failed(error.to_string()));
-        let server_v1 = server(MeshVersion::V1)?;
-        let server_v2 = server(MeshVersion::V2)?;
+        let server = |protocols: &[&[u8]]| {
+            server_config(host, &credentials, protocols).map_err(|error| failed(error.to_string()))
+        };
+        let for_nodes = server(&ConnectionPurpose::ALL.map(ConnectionPurpose::alpn))?;
+        let for_joins = server(&[join::ALPN])?;
         let config = endpoint_config(host, credentials.keyring().secret());
         let runtime = Arc::new(QuicRuntime(host.clone()));
         let quinn =
-            quinn::Endpoint::new_with_abstract_socket(config, Some(server_v1.clone()), socket, runtime)
+            quinn::Endpoint::new_with_abstract_socket(config, Some(for_nodes.clone()), socket, runtime)
                 .map_err(|error| failed(error.to_string()))?;
         let (sender, accepted) = mpsc::channel(BACKLOG);
         let connections = SharedConnections::default();
@@ -97,8 +98,8 @@ impl MeshEndpoint {
             host: host.clone(),
             role: credentials.identity().role,
             context: context.clone(),
-            server_v1,
-            server_v2,
+            for_nodes,
+            for_joins,
             connections: Arc::clone(&connections),
             accepted: sender,
         };
@@ -156,14 +157,8 @@ impl MeshEndpoint {
         expected: &ExpectedPeer,
         purpose: ConnectionPurpose,
     ) -> Result<MeshConnection, MeshError> {
-        for version in [MeshVersion::newest(&self.shared.host), MeshVersion::V1] {
-            let dialled =
-                self.shared.host.timeout(HANDSHAKE_TIMEOUT, self.dial(at, expected, purpose, version)).await;
-            if let Some(connection) = dialled.unwrap_or(Err(MeshError::Unreachable { remote: at }))? {
-                return Ok(connection);
-            }
-        }
-        Err(MeshError::Closed(format!("the QUIC server at {at} does not speak the mesh's protocol")))
+        let dialled = self.shared.host.timeout(HANDSHAKE_TIMEOUT, self.dial(at, expected, purpose)).await;
+        dialled.unwrap_or(Err(MeshError::Unreachable { remote: at }))
     }
 
     /// Returns the next verified connection, including those that [`crate::PeerLinks`] dialled and shares with the
@@ -218,20 +213,24 @@ impl MeshEndpoint {
         }
     }
 
-    /// Returns `None` if the peer does not support `version`.
     async fn dial(
         &self,
         remote: SocketAddr,
         expected: &ExpectedPeer,
         purpose: ConnectionPurpose,
-        version: MeshVersion,
-    ) -> Result<Option<MeshConnection>, MeshError> {
+    ) -> Result<MeshConnection, MeshError> {
         let failed = |why: String| MeshError::Closed(why);
-        let mut config = tls::client_config(&self.shared.credentials, expected, &[purpose.alpn(version)])
-            .and_then(|crypto| quic_client_config(&self.shared.host, crypto, purpose, version))
+        let mut config = tls::client_config(&self.shared.credentials, expected, &[purpose.alpn()])
+            .and_then(|crypto| quic_client_config(&self.shared.host, crypto, purpose, Dialler::Node))
             .map_err(|error| failed(error.to_string()))?;
         let is_edge_link = expected.role == Role::Edge && self.shares_with(Role::Edge);
-        config.transport_config(transport_to(&self.shared.host, remote, purpose, version, is_edge_link));
+        config.transport_config(transport_to(
+            &self.shared.host,
+            remote,
+            purpose,
+            Dialler::Node,
+            is_edge_link,
+        ));
         let connecting = self
             .shared
             .quinn
@@ -239,7 +238,7 @@ impl MeshEndpoint {
             .map_err(|error| failed(error.to_string()))?;
         let connected = connecting.await;
         if connected.as_ref().is_err_and(is_unknown_protocol) {
-            return Ok(None);
+            return Err(failed(format!("the QUIC server at {remote} does not speak the mesh's protocol")));
         }
         // An edge exits when it is told that it is revoked, so only an authenticated, unrevoked peer is believed.
         let quinn = connected.map_err(|lost| match handshake_error(remote, lost) {
@@ -254,16 +253,10 @@ impl MeshEndpoint {
         let mut welcome = quinn.accept_uni().await.map_err(|lost| handshake_error(remote, lost))?;
         welcome.read_to_end(WELCOME_LIMIT).await.map_err(|error| failed(error.to_string()))?;
         let peer = peer_of(&quinn).ok_or_else(|| failed("the peer presented no certificate".to_owned()))?;
-        let connection = MeshConnection::new(
-            self.shared.host.clone(),
-            quinn.clone(),
-            peer,
-            purpose,
-            version,
-            &self.shared.context,
-        );
+        let connection =
+            MeshConnection::new(self.shared.host.clone(), quinn.clone(), peer, purpose, &self.shared.context);
         self.shared.directory.admit(&connection).map_err(|refusal| refuse(&quinn, &refusal))?;
-        Ok(Some(connection))
+        Ok(connection)
     }
 }
 
@@ -276,27 +269,24 @@ pub(crate) fn quic_client_config(
     host: &Host,
     crypto: rustls::ClientConfig,
     purpose: ConnectionPurpose,
-    version: MeshVersion,
+    dialler: Dialler,
 ) -> Result<ClientConfig, rustls::Error> {
     let crypto =
         QuicClientConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
     let entropy = host.clone();
     config
-        .transport_config(Arc::new(transport(purpose, version)))
-        .initial_dst_cid_provider(Arc::new(move || version.initial_cid(&entropy)));
+        .transport_config(Arc::new(transport(purpose, dialler)))
+        .initial_dst_cid_provider(Arc::new(move || dialler.initial_cid(&entropy)));
     Ok(config)
 }
 
 fn server_config(
     host: &Host,
     credentials: &NodeCredentials,
-    version: MeshVersion,
+    protocols: &[&[u8]],
 ) -> Result<ServerConfig, rustls::Error> {
-    let mut protocols = ConnectionPurpose::ALL.map(|purpose| purpose.alpn(version)).to_vec();
-    let accepts_joins = credentials.identity().role == Role::Central && version == MeshVersion::V1;
-    protocols.extend(accepts_joins.then_some(join::ALPN));
-    let crypto = tls::server_config(credentials, NODE_ROLES, &protocols)?;
+    let crypto = tls::server_config(credentials, NODE_ROLES, protocols)?;
     let crypto =
         QuicServerConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ServerConfig::new(Arc::new(crypto), Arc::new(tls::token_key(host)));
@@ -310,8 +300,8 @@ struct AcceptLoop {
     host: Host,
     role: Role,
     context: ConnectionContext,
-    server_v1: ServerConfig,
-    server_v2: ServerConfig,
+    for_nodes: ServerConfig,
+    for_joins: ServerConfig,
     connections: SharedConnections,
     accepted: mpsc::Sender<MeshConnection>,
     joins: JoinQueue,
@@ -370,17 +360,21 @@ async fn handshake(
     incoming: quinn::Incoming,
 ) -> Result<Option<MeshConnection>, MeshError> {
     let remote = incoming.remote_address();
-    let version = MeshVersion::of_dial(&state.host, &incoming);
-    let mut config = match version {
-        MeshVersion::V1 => state.server_v1.clone(),
-        MeshVersion::V2 => state.server_v2.clone(),
+    let dialler = Dialler::of(&incoming);
+    let mut config = match dialler {
+        Dialler::Joining if state.role == Role::Central => state.for_joins.clone(),
+        Dialler::Joining => {
+            incoming.refuse();
+            return Ok(None);
+        }
+        Dialler::Node => state.for_nodes.clone(),
     };
     let is_edge_link = state.role == Role::Edge;
     config.transport_config(transport_to(
         &state.host,
         remote,
         ConnectionPurpose::Calls,
-        version,
+        dialler,
         is_edge_link,
     ));
     let connecting = incoming.accept_with(Arc::new(config));
@@ -394,8 +388,7 @@ async fn handshake(
             .ok_or_else(|| MeshError::Closed("a join was not accepted".to_owned()))?;
         return Ok(None);
     }
-    let (Some(peer), Some(purpose)) = (peer_of(&quinn), ConnectionPurpose::from_alpn(&protocol, version))
-    else {
+    let (Some(peer), Some(purpose)) = (peer_of(&quinn), ConnectionPurpose::from_alpn(&protocol)) else {
         return Err(refuse(
             &quinn,
             &PeerRejection::new(PeerCheck::Identity, "the peer presented no certificate"),
@@ -406,8 +399,7 @@ async fn handshake(
         ConnectionPurpose::Consensus => &[Role::Central],
     };
     check_roles(allowed, &peer).map_err(|refusal| refuse(&quinn, &refusal))?;
-    let connection =
-        MeshConnection::new(state.host.clone(), quinn.clone(), peer, purpose, version, &state.context);
+    let connection = MeshConnection::new(state.host.clone(), quinn.clone(), peer, purpose, &state.context);
     state.directory.admit(&connection).map_err(|refusal| refuse(&quinn, &refusal))?;
     welcome(&state.host, &quinn).await?;
     Ok(Some(connection))

@@ -21,7 +21,7 @@ use wire::identity::{JoinRequest, JoinResponse, MachineRequest};
 
 use crate::endpoint::{HANDSHAKE_TIMEOUT, handshake_error, quic_client_config};
 use crate::pki::{self, PkiError};
-use crate::transport::{CLOSED, MeshVersion, endpoint_config};
+use crate::transport::{CLOSED, Dialler, endpoint_config};
 use crate::{ConnectionPurpose, MeshError, tls};
 
 /// The ALPN protocol id of a join.
@@ -165,7 +165,7 @@ impl JoinToken {
         let endpoint = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime)
             .map_err(|error| failed(&error))?;
         let config = tls::join_config(host, self.authority)
-            .and_then(|crypto| quic_client_config(host, crypto, ConnectionPurpose::Calls, MeshVersion::V1))
+            .and_then(|crypto| quic_client_config(host, crypto, ConnectionPurpose::Calls, Dialler::Joining))
             .map_err(|error| failed(&error))?;
         let connecting =
             endpoint.connect_with(config, remote, tls::SERVER_NAME).map_err(|error| failed(&error))?;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use wire::codec::CodecError;
 use wire::control::NodeAddr;
 use wire::exchange::Exchange;
 use wire::frame::FrameKind;
@@ -52,17 +51,12 @@ impl MeshConnection {
     /// Opens a stream and sends a request on it. The stream stays open in both directions.
     ///
     /// # Errors
-    /// [`CodecError::Level`] if the mesh's format level lacks the exchange, in which case no stream is opened. Another
-    /// [`MeshError`] if the request is too large or the connection ended.
+    /// [`MeshError`] if the mesh's format level lacks the exchange, the request is too large or the connection ended.
     pub async fn open_request<Request: Serialize, Reply>(
         &self,
         exchange: &Exchange<Request, Reply>,
         request: &Request,
     ) -> Result<(FrameSender, FrameReceiver), MeshError> {
-        let allowed = self.host().formats().in_force();
-        if let Some(missing) = exchange.feature.filter(|feature| !feature.exists_at(allowed)) {
-            return Err(CodecError::Level { required: missing.first_level(), allowed }.into());
-        }
         let (mut sender, receiver) = self.open(exchange.purpose).await?;
         sender.send(FrameKind::RPC_REQUEST, request).await?;
         Ok((sender, receiver))

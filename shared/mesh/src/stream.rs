@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::future::{Future, poll_fn};
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -61,12 +60,8 @@ pub struct FrameSender {
 }
 
 impl FrameSender {
-    pub(crate) fn new(
-        stream: quinn::SendStream,
-        formats: FormatLevels,
-        flow: Option<Arc<FlowControl>>,
-    ) -> Self {
-        let credit = flow.map(|flow| SendCredit::new(flow, &stream));
+    pub(crate) fn new(stream: quinn::SendStream, formats: FormatLevels, flow: Arc<FlowControl>) -> Self {
+        let credit = Some(SendCredit::new(flow, &stream));
         Self { stream, credit, sending: false, finished: false, formats }
     }
 
@@ -227,7 +222,7 @@ impl Drop for FrameSender {
 #[derive(Debug)]
 pub struct FrameReceiver {
     stream: quinn::RecvStream,
-    reader: Option<GrantingReader>,
+    reader: GrantingReader,
     assembler: FrameAssembler,
     connection: quinn::Connection,
     supported: u16,
@@ -242,10 +237,10 @@ impl FrameReceiver {
         connection: quinn::Connection,
         formats: &FormatLevels,
         liveness: Arc<Liveness>,
-        flow: Option<Arc<FlowControl>>,
+        flow: Arc<FlowControl>,
     ) -> Self {
         Self {
-            reader: flow.map(|flow| GrantingReader::new(flow, &stream)),
+            reader: GrantingReader::new(flow, &stream),
             stream,
             assembler: FrameAssembler::default(),
             connection,
@@ -292,18 +287,12 @@ impl FrameReceiver {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<MeshFrame>, MeshError>> {
         loop {
             if let Some(frame) = self.assembler.next().map_err(|violation| self.close_session(violation))? {
-                if let (FrameKind::MESSAGE_END, Some(reader)) = (frame.kind, &mut self.reader) {
-                    reader.shrink();
+                if frame.kind == FrameKind::MESSAGE_END {
+                    self.reader.shrink();
                 }
                 return Poll::Ready(Ok(Some(MeshFrame { supported: self.supported, ..frame })));
             }
-            let chunk = match &mut self.reader {
-                Some(reader) => ready!(reader.poll_read(cx, &mut self.stream))?,
-                None => {
-                    ready!(pin!(self.stream.read_chunk(MAX_DATA, true)).poll(cx))?.map(|chunk| chunk.bytes)
-                }
-            };
-            match chunk {
+            match ready!(self.reader.poll_read(cx, &mut self.stream))? {
                 Some(chunk) => self.assembler.push(chunk),
                 None if self.assembler.is_at_boundary() => return Poll::Ready(Ok(None)),
                 None => return Poll::Ready(Err(MeshError::Truncated)),

@@ -6,7 +6,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use base::Feature;
 use quinn::{
     AckFrequencyConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, MtuDiscoveryConfig,
     TransportConfig, VarInt,
@@ -56,36 +55,30 @@ const DATAGRAM_BUFFER: usize = 64 * 1024;
 pub(crate) const JUMBO_PACKET_BYTES: u16 = 6_500;
 /// Length of local connection ids.
 const CID_LEN: usize = 12;
-/// Length of the first destination connection id of a dial with [`MeshVersion::V2`].
-const V2_INITIAL_CID_LEN: usize = 16;
+/// Length of the first destination connection id of a dial to a node. An acceptor must choose its QUIC windows before it
+/// sees the ALPN protocol, so the id's length announces the kind of connection.
+const NODE_INITIAL_CID_LEN: usize = 16;
 
-/// The major version of the protocol on a connection.
+/// Who dials a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MeshVersion {
-    /// Fixed stream windows, as in releases 0.1 and 0.2. Joins use it too.
-    V1,
-    /// Stream windows that the receiver grants.
-    V2,
+pub(crate) enum Dialler {
+    /// A machine without a certificate. Its one stream has a fixed window.
+    Joining,
+    /// A node, whose stream windows the receiver grants.
+    Node,
 }
 
-impl MeshVersion {
-    /// The newest version of a process. It depends on the format level only so that tests can imitate an earlier release.
-    pub(crate) fn newest(host: &Host) -> Self {
-        if Feature::GrantedWindows.exists_at(host.formats().supported()) { Self::V2 } else { Self::V1 }
-    }
-
-    /// The first destination connection id of a dial. An acceptor must choose its QUIC windows before it sees the ALPN
-    /// protocol, so the id's length announces the version.
+impl Dialler {
+    /// The first destination connection id of a dial.
     pub(crate) fn initial_cid(self, host: &Host) -> ConnectionId {
         match self {
-            Self::V1 => random_cid::<CID_LEN>(host),
-            Self::V2 => random_cid::<V2_INITIAL_CID_LEN>(host),
+            Self::Joining => random_cid::<CID_LEN>(host),
+            Self::Node => random_cid::<NODE_INITIAL_CID_LEN>(host),
         }
     }
 
-    /// The version with which to accept a dial.
-    pub(crate) fn of_dial(host: &Host, incoming: &quinn::Incoming) -> Self {
-        if incoming.orig_dst_cid().len() == V2_INITIAL_CID_LEN { Self::newest(host) } else { Self::V1 }
+    pub(crate) fn of(incoming: &quinn::Incoming) -> Self {
+        if incoming.orig_dst_cid().len() == NODE_INITIAL_CID_LEN { Self::Node } else { Self::Joining }
     }
 }
 
@@ -102,17 +95,15 @@ impl ConnectionPurpose {
     pub(crate) const ALL: [Self; 2] = [Self::Calls, Self::Consensus];
 
     /// The ALPN protocol id.
-    pub(crate) const fn alpn(self, version: MeshVersion) -> &'static [u8] {
-        match (self, version) {
-            (Self::Calls, MeshVersion::V1) => b"portolan-mesh/1",
-            (Self::Calls, MeshVersion::V2) => b"portolan-mesh/2",
-            (Self::Consensus, MeshVersion::V1) => b"portolan-raft/1",
-            (Self::Consensus, MeshVersion::V2) => b"portolan-raft/2",
+    pub(crate) const fn alpn(self) -> &'static [u8] {
+        match self {
+            Self::Calls => b"portolan-mesh/2",
+            Self::Consensus => b"portolan-raft/2",
         }
     }
 
-    pub(crate) fn from_alpn(protocol: &[u8], version: MeshVersion) -> Option<Self> {
-        Self::ALL.into_iter().find(|purpose| purpose.alpn(version) == protocol)
+    pub(crate) fn from_alpn(protocol: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|purpose| purpose.alpn() == protocol)
     }
 
     /// How many streams a peer may have open at once.
@@ -126,12 +117,12 @@ impl ConnectionPurpose {
 
 /// The transport limits and timers for `purpose`. An acceptor learns the purpose only after the handshake, so it starts
 /// with those for calls.
-pub(crate) fn transport(purpose: ConnectionPurpose, version: MeshVersion) -> TransportConfig {
+pub(crate) fn transport(purpose: ConnectionPurpose, dialler: Dialler) -> TransportConfig {
     let mut config = TransportConfig::default();
-    let (stream_window, beyond_base, uni_streams) = match version {
-        MeshVersion::V1 => (BASE_WINDOW, 0, 1),
+    let (stream_window, beyond_base, uni_streams) = match dialler {
+        Dialler::Joining => (BASE_WINDOW, 0, 1),
         // quinn extends a window only after an eighth of it was read. The second stream carries the grants.
-        MeshVersion::V2 => (MAX_WINDOW + MAX_WINDOW / 4, WINDOW_BUDGET + ADVANCE_BUDGET, 2),
+        Dialler::Node => (MAX_WINDOW + MAX_WINDOW / 4, WINDOW_BUDGET + ADVANCE_BUDGET, 2),
     };
     let window = BASE_WINDOW * u64::from(purpose.max_streams()) + beyond_base;
     let mut acks = AckFrequencyConfig::default();
@@ -159,10 +150,10 @@ pub(crate) fn transport_to(
     host: &Host,
     remote: SocketAddr,
     purpose: ConnectionPurpose,
-    version: MeshVersion,
+    dialler: Dialler,
     is_edge_link: bool,
 ) -> Arc<TransportConfig> {
-    let mut config = transport(purpose, version);
+    let mut config = transport(purpose, dialler);
     if is_edge_link {
         config.keep_alive_interval(Some(EDGE_KEEP_ALIVE));
     }

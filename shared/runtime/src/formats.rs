@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use base::Feature;
-use base::level::{FIRST_LEVEL, NEWEST_LEVEL};
+use base::level::{MIN_LEVEL, NEWEST_LEVEL};
 
 /// Format levels of a process. Clones share the level in force.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct FormatLevels {
 
 impl FormatLevels {
     pub(crate) fn new(supported: u16) -> Self {
-        Self { supported: supported.min(NEWEST_LEVEL), in_force: Arc::new(AtomicU16::new(FIRST_LEVEL)) }
+        Self { supported: supported.min(NEWEST_LEVEL), in_force: Arc::new(AtomicU16::new(MIN_LEVEL)) }
     }
 
     /// The newest level that this process reads. It is the build's, except in tests of upgrades.
@@ -24,7 +24,7 @@ impl FormatLevels {
         self.supported
     }
 
-    /// The highest level that this process may send or store. Level 1 until the node learns otherwise.
+    /// The highest level that this process may send or store. [`MIN_LEVEL`] until the node learns otherwise.
     #[must_use]
     pub fn in_force(&self) -> u16 {
         self.in_force.load(Ordering::Acquire)
@@ -50,14 +50,8 @@ mod tests {
     #[test]
     fn a_feature_is_supported_from_its_level_on() {
         let formats = FormatLevels::new(NEWEST_LEVEL);
-        for (level, expected) in
-            [(1, [false, false]), (2, [true, false]), (3, [true, true]), (4, [true, true])]
-        {
-            formats.raise(level);
-            assert_eq!(
-                [Feature::Detours, Feature::Blocks].map(|feature| formats.supports(feature)),
-                expected
-            );
-        }
+        assert_eq!((formats.in_force(), formats.supports(Feature::Statements)), (4, false));
+        assert!(formats.raise(5));
+        assert_eq!((formats.in_force(), formats.supports(Feature::Statements)), (5, true));
     }
 }

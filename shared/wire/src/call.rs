@@ -1,6 +1,6 @@
 //! A forwarded call: one full-duplex stream. The request is a head, data and a message end. The response is a reply
 //! head, data, a message end and a tail; or a failure and a tail. Resetting the stream cancels the call. A cancelled
-//! call still gets its tail, which nodes of the first release send only if the response had not begun.
+//! call still gets its tail.
 //!
 //! A call travels in the target's dialect. The serving side sends whole events in each data frame of an event stream,
 //! so that the forwarding edge need not parse them.
@@ -61,8 +61,7 @@ pub struct CallHead {
     pub input: Tokens,
     /// A hash of the tenant and the conversation, for nodes that do not get `prompt`.
     pub session: Option<u64>,
-    /// Whether a response in the Responses dialect is returned unchanged. Otherwise the serving side converts it to a
-    /// chat completion, as nodes of the first release always do.
+    /// Set for the Responses dialect. Without it, a node of release 0.4 converts the response to a chat completion.
     pub native_responses: Since<2, bool>,
     /// Whether a call in the Responses dialect goes to its compaction endpoint.
     pub is_compaction: Since<2, bool>,

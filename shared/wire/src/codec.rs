@@ -7,7 +7,6 @@
 
 use std::ops::RangeInclusive;
 
-use base::Feature;
 use base::level::{FIRST_LEVEL, with_level};
 use bincode::de::{BorrowDecode, BorrowDecoder};
 use bincode::enc::write::{SizeWriter, Writer};
@@ -38,6 +37,9 @@ const INITIAL_CAPACITY: usize = 512;
 
 /// First byte of a payload above level 1.
 const LEVEL_PREFIX: u8 = 0xFF;
+
+/// The lowest level of a receipt in ClickHouse. A higher one would change the bytes of receipts that are inserted again.
+const CLICKHOUSE_LEVEL: u16 = 3;
 
 /// A message could not be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -98,7 +100,7 @@ pub fn encode_state<T: Serialize + ?Sized>(state: &T) -> Result<Vec<u8>, CodecEr
     encode_within(state, LEVEL, MAX_STATE)
 }
 
-/// Encodes a receipt for ClickHouse, which is a store from level 3 on.
+/// Encodes a receipt for ClickHouse.
 ///
 /// Generic code is compiled in the caller's package, and central's is optimized for size.
 ///
@@ -107,7 +109,7 @@ pub fn encode_state<T: Serialize + ?Sized>(state: &T) -> Result<Vec<u8>, CodecEr
 #[inline(never)]
 pub fn encode_receipt(receipt: &Receipt) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
-    append(&mut bytes, receipt, Feature::UsageStore.first_level()..=LEVEL).map(|()| bytes)
+    append(&mut bytes, receipt, CLICKHOUSE_LEVEL..=LEVEL).map(|()| bytes)
 }
 
 /// The inverse of [`encode_receipt`].
@@ -140,7 +142,7 @@ pub fn required_level<T: Serialize + ?Sized>(value: &T) -> Result<u16, CodecErro
 }
 
 /// The size of `value` as the decoder counts it, with every integer at its full width; `usize::MAX` when it cannot be
-/// encoded. The first release decodes no message for which this exceeds [`MAX_MESSAGE`].
+/// encoded.
 pub fn decoded_size<T: Serialize + ?Sized>(value: &T) -> usize {
     let size = at_lowest_level(FIRST_LEVEL..=LEVEL, |_level| {
         let mut size = SizeWriter::default();

@@ -6,7 +6,7 @@
 
 use std::marker::PhantomData;
 
-use base::{BudgetId, Epoch, Era, Feature, Only, RequestId, TenantId};
+use base::{BudgetId, Epoch, Era, Only, RequestId, TenantId};
 
 use crate::call::CallFailure;
 use crate::control::StreamPurpose;
@@ -29,18 +29,12 @@ use crate::verification::{VerificationReply, VerificationRequest};
 #[derive(Debug)]
 pub struct Exchange<Request, Reply> {
     pub purpose: StreamPurpose,
-    /// The feature that adds the exchange; `None` if the first release has it.
-    pub feature: Option<Feature>,
     messages: PhantomData<fn(Request) -> Reply>,
 }
 
 impl<Request, Reply> Exchange<Request, Reply> {
-    const fn new(purpose: StreamPurpose, feature: Feature) -> Self {
-        Self { purpose, feature: Some(feature), messages: PhantomData }
-    }
-
-    const fn of_first_level(purpose: StreamPurpose) -> Self {
-        Self { purpose, feature: None, messages: PhantomData }
+    const fn new(purpose: StreamPurpose) -> Self {
+        Self { purpose, messages: PhantomData }
     }
 }
 
@@ -54,100 +48,88 @@ pub type JsonExchange = Exchange<String, String>;
 // From an edge to a central node.
 
 /// Claims an idempotency key, or concludes claims. The reply is `None` unless the request was committed.
-pub const CLAIMS: Exchange<ClaimRequest, Option<ClaimResponse>> =
-    Exchange::of_first_level(StreamPurpose::Claims);
+pub const CLAIMS: Exchange<ClaimRequest, Option<ClaimResponse>> = Exchange::new(StreamPurpose::Claims);
 
 /// [`IdentityRequest::Renew`]. The reply is the new certificate.
 pub const RENEWAL: Exchange<IdentityRequest, Result<String, String>> =
-    Exchange::new(StreamPurpose::Identity(Only(())), Feature::IdentityRequests);
+    Exchange::new(StreamPurpose::Identity(Only(())));
 
 /// [`IdentityRequest::Deregister`]. The reply says whether the edge was removed.
 pub const DEREGISTRATION: Exchange<IdentityRequest, Result<bool, String>> =
-    Exchange::new(StreamPurpose::Identity(Only(())), Feature::IdentityRequests);
+    Exchange::new(StreamPurpose::Identity(Only(())));
 
 /// Adds or removes a registered replica. The reply is the epoch that has the change.
 pub const REGISTRATION: Exchange<RegistrationRequest, Result<Epoch, RegistrationRefusal>> =
-    Exchange::new(StreamPurpose::Registration(Only(())), Feature::Registration);
+    Exchange::new(StreamPurpose::Registration(Only(())));
 
 /// Reads the spend of some accounts.
-pub const SPEND: Exchange<Vec<BudgetId>, SpendReply> =
-    Exchange::new(StreamPurpose::Spend(Only(())), Feature::SpendQueries);
+pub const SPEND: Exchange<Vec<BudgetId>, SpendReply> = Exchange::new(StreamPurpose::Spend(Only(())));
 
 /// Delivers receipts, which the control session acknowledges.
-pub const RECEIPTS: Exchange<ReceiptBatch, NoReply> =
-    Exchange::new(StreamPurpose::Receipts(Only(())), Feature::ReceiptStreams);
+pub const RECEIPTS: Exchange<ReceiptBatch, NoReply> = Exchange::new(StreamPurpose::Receipts(Only(())));
 
 /// Asks about tenants that a configuration lacks, or whose settings exclude content that the edge has. The reply lists
 /// those for which that content may be erased, and is `None` unless the configuration is known to be current.
 pub const ERASURE: Exchange<(Era, Epoch, Vec<TenantId>), Option<Vec<TenantId>>> =
-    Exchange::new(StreamPurpose::Erasure(Only(())), Feature::ObjectRetention);
+    Exchange::new(StreamPurpose::Erasure(Only(())));
 
 // From a central node to an edge.
 
-/// Finds why a call was refused. After the first release, a second reply follows: the call's failure record as JSON,
+/// Finds why a call was refused. A second reply follows: the call's failure record as JSON,
 /// in an `Option<String>`.
-pub const REFUSAL: Exchange<RequestId, Option<RefusalRecord>> =
-    Exchange::of_first_level(StreamPurpose::Refusal);
+pub const REFUSAL: Exchange<RequestId, Option<RefusalRecord>> = Exchange::new(StreamPurpose::Refusal);
 
 /// Verifies a model.
 pub const VERIFICATION: Exchange<VerificationRequest, VerificationReply> =
-    Exchange::new(StreamPurpose::Verification(Only(())), Feature::Verification);
+    Exchange::new(StreamPurpose::Verification(Only(())));
 
 /// Explains how a call would be routed.
-pub const ROUTE_QUERY: Exchange<RouteQuery, RouteReply> =
-    Exchange::new(StreamPurpose::RouteQuery(Only(())), Feature::RouteQueries);
+pub const ROUTE_QUERY: Exchange<RouteQuery, RouteReply> = Exchange::new(StreamPurpose::RouteQuery(Only(())));
 
 /// Makes a call for the console. The response's body follows in data frames.
 pub const PLAYGROUND: Exchange<RelayedRequest, RelayedReply> =
-    Exchange::new(StreamPurpose::Playground(Only(())), Feature::Playground);
+    Exchange::new(StreamPurpose::Playground(Only(())));
 
 /// Searches recent requests. `telemetry::recent` defines the messages.
-pub const REQUESTS: JsonExchange = Exchange::new(StreamPurpose::Requests(Only(())), Feature::NodeQueries);
+pub const REQUESTS: JsonExchange = Exchange::new(StreamPurpose::Requests(Only(())));
 
 /// Runs a [`crate::capture::CaptureCommand`], also at another central node.
-pub const CAPTURE: JsonExchange = Exchange::new(StreamPurpose::Capture(Only(())), Feature::NodeQueries);
+pub const CAPTURE: JsonExchange = Exchange::new(StreamPurpose::Capture(Only(())));
 
 /// Answers a [`crate::edge_query::EdgeQuery`].
-pub const EDGE_QUERY: JsonExchange = Exchange::new(StreamPurpose::EdgeQuery(Only(())), Feature::NodeQueries);
+pub const EDGE_QUERY: JsonExchange = Exchange::new(StreamPurpose::EdgeQuery(Only(())));
 
 // From an edge to another.
 
 /// Fetches the response for an idempotency key. Its body follows in data frames.
-pub const REPLAY: Exchange<ReplayRequest, Option<ReplayedResponse>> =
-    Exchange::of_first_level(StreamPurpose::Replay);
+pub const REPLAY: Exchange<ReplayRequest, Option<ReplayedResponse>> = Exchange::new(StreamPurpose::Replay);
 
 /// Operates on a resumable stream, a file or a batch. After `Ok`, the body follows in data frames.
-pub const STORED: Exchange<StoredRequest, Result<(), CallFailure>> =
-    Exchange::of_first_level(StreamPurpose::Stored);
+pub const STORED: Exchange<StoredRequest, Result<(), CallFailure>> = Exchange::new(StreamPurpose::Stored);
 
 /// Queries stored responses. A [`crate::responses::StoreReply`] can exceed a message, so it comes in data frames.
-pub const RESPONSES: Exchange<StoreRequest, NoReply> =
-    Exchange::new(StreamPurpose::Responses(Only(())), Feature::SharedResponses);
+pub const RESPONSES: Exchange<StoreRequest, NoReply> = Exchange::new(StreamPurpose::Responses(Only(())));
 
 /// Passes a rating on. The reply says whether the edge knows the call.
-pub const FEEDBACK: Exchange<Feedback, bool> =
-    Exchange::new(StreamPurpose::Feedback(Only(())), Feature::Feedback);
+pub const FEEDBACK: Exchange<Feedback, bool> = Exchange::new(StreamPurpose::Feedback(Only(())));
 
 /// [`SiblingQuery::CacheEntry`]. A further frame of the asking edge requests the body, which follows in data frames.
 pub const SIBLING_CACHE: Exchange<SiblingQuery, Option<OfferedEntry>> =
-    Exchange::new(StreamPurpose::Sibling(Only(())), Feature::Siblings);
+    Exchange::new(StreamPurpose::Sibling(Only(())));
 
 /// [`SiblingQuery::McpSession`]. The reply is the exported session.
 pub const SIBLING_SESSION: Exchange<SiblingQuery, Option<String>> =
-    Exchange::new(StreamPurpose::Sibling(Only(())), Feature::Siblings);
+    Exchange::new(StreamPurpose::Sibling(Only(())));
 
 /// [`SiblingQuery::Chunks`].
-pub const SIBLING_CHUNKS: Exchange<SiblingQuery, NoReply> =
-    Exchange::new(StreamPurpose::Sibling(Only(())), Feature::Siblings);
+pub const SIBLING_CHUNKS: Exchange<SiblingQuery, NoReply> = Exchange::new(StreamPurpose::Sibling(Only(())));
 
 /// [`SiblingQuery::Credit`].
 pub const SIBLING_CREDIT: Exchange<SiblingQuery, Vec<GivenCredit>> =
-    Exchange::new(StreamPurpose::Sibling(Only(())), Feature::CreditTransfers);
+    Exchange::new(StreamPurpose::Sibling(Only(())));
 
 #[cfg(test)]
 mod tests {
-    use base::level::FIRST_LEVEL;
-
     use super::*;
     use crate::codec;
 
@@ -180,6 +162,5 @@ mod tests {
     fn check<Request, Reply>(exchange: &Exchange<Request, Reply>, code: u8, level: u8) {
         let opening = if level == 1 { vec![code] } else { vec![0xFF, level, code] };
         assert_eq!(codec::encode(&exchange.purpose).unwrap(), opening);
-        assert_eq!(exchange.feature.map_or(FIRST_LEVEL, Feature::first_level), u16::from(level));
     }
 }

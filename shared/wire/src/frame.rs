@@ -52,9 +52,9 @@ impl FrameKind {
     pub const BLOCKS_ACK: Self = Self(0x802a);
     /// The payload of a response's [`FrameKind::DATA`] frame, as a zstd frame.
     pub const COMPRESSED: Self = Self(0x802b);
-    /// Before a call's head, asks for the same frame in return when the call starts; no payload. Needs format level 3.
+    /// Before a call's head, asks for the same frame in return when the call starts; no payload.
     pub const CONFIRM_START: Self = Self(0x002c);
-    /// Ends a call, and leaves its background response running at the provider; no payload. Needs format level 4.
+    /// Ends a call, and leaves its background response running at the provider; no payload.
     pub const DETACH: Self = Self(0x002d);
     /// A request whose type follows from the stream's purpose; see [`crate::exchange`].
     pub const RPC_REQUEST: Self = Self(0x8030);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutant::Mutant;
-use base::{Feature, Role, TenantId};
+use base::{Role, TenantId};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use delta::{BodyEncoder, ChunkScope};
@@ -71,7 +71,7 @@ pub(super) fn play(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
 }
 
 async fn perform(world: World) -> StepResult<Vec<Violation>> {
-    let mut drill = Drill::new(world, None).await?;
+    let mut drill = Drill::new(world).await?;
     for (model, receivers) in MODELS.into_iter().zip([&PEERS[..], &CENTRALS[..]]) {
         drill.recover("the start", model).await?;
         drill.corrupt(receivers).await?;
@@ -116,14 +116,13 @@ async fn forbid_retention(drill: &mut Drill, model: &str) -> StepResult {
 }
 
 impl Drill {
-    async fn new(world: World, earlier_level: Option<u16>) -> StepResult<Self> {
+    async fn new(world: World) -> StepResult<Self> {
         let at =
             |name: &str| NodeLocation { name: name.to_owned(), region: name.rsplit('-').take(1).collect() };
         let plan = DeploymentPlan {
             centrals: CENTRALS.map(at).into(),
             edges: [SENDERS.map(at), PEERS.map(at)].concat(),
             later: SENDERS.into_iter().chain(PEERS).map(str::to_owned).collect(),
-            earlier_level,
             ..DeploymentPlan::default()
         };
         let mesh = Deployment::planned(&world, &plan).await?;
@@ -283,7 +282,6 @@ async fn send_wrong_chunk(host: Host, to: std::net::SocketAddr, role: Role, body
     let call = CallHead { key: "acme".parse()?, may_retain: true.into(), ..test_kit::fixtures::call_head() };
     let len = body.len();
     let block = wrong_block(&call, body).ok_or("the body is too short")?;
-    host.formats().raise(Feature::Blocks.first_level());
     let credentials = NodeCredentials::load(&host, Path::new(configs::CREDENTIALS)).await?;
     let endpoint = MeshEndpoint::bind(&host, ([0, 0, 0, 0], MESH).into(), credentials)?;
     let connection = endpoint.connect(to, &ExpectedPeer::role(role), ConnectionPurpose::Calls).await?;
@@ -345,18 +343,6 @@ mod tests {
     #[test]
     fn distant_models_get_identical_bytes_under_eviction_restarts_and_corrupt_references() {
         assert_eq!(play(0, None), []);
-    }
-
-    #[test]
-    fn nodes_of_a_release_without_blocks_get_plain_bodies() {
-        async fn older(world: World) -> StepResult<Vec<Violation>> {
-            let mut drill = Drill::new(world, Some(Feature::Blocks.first_level() - 1)).await?;
-            for model in [MODELS, MODELS].concat() {
-                drill.turn("the start", "acme", model, Cost::Full).await?;
-            }
-            Ok(drill.violations)
-        }
-        assert_eq!(crate::mutants::play_drill(0, None, older), []);
     }
 
     #[test]

@@ -65,8 +65,7 @@ impl RunEnvironment {
         recorder: &HistoryRecorder,
     ) -> Result<Self, PlayError> {
         world.default_link(usual_link(schedule));
-        let releases_behind = if schedule.seed.is_multiple_of(2) { 1 } else { 2 };
-        let earlier_level = scenario.next_level.then_some(wire::LEVEL - releases_behind);
+        let earlier_level = scenario.next_level.then_some(wire::LEVEL - 1);
         let plan = DeploymentPlan { earlier_level, ..plan(scenario, schedule) };
         let mesh = Deployment::planned(world, &plan).await?;
         for name in actors(&scenario.topology) {
@@ -358,10 +357,6 @@ fn catalog(scenario: &Scenario, ground: &dyn Backend, operator: &SimOperator) ->
 fn providers(scenario: &Scenario, ground: &dyn Backend, operator: &SimOperator) -> String {
     let topology = &scenario.topology;
     let credential = |owner: &str, key: &str| {
-        // An upgrade may start from release 0.1, which reads no references.
-        if scenario.next_level {
-            return key.to_owned();
-        }
         let variable =
             format!("KEY_OF_{}", owner.to_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
         operator.export(&variable, key);

@@ -42,9 +42,9 @@ fn a_mesh_of_named_nodes_recovers_when_all_get_new_addresses_at_once() {
 }
 
 #[test]
-fn the_only_central_node_relays_from_another_address_at_either_level() {
-    for (level, is_configured) in [(1, true), (2, true), (1, false)] {
-        run(&EngineOptions::seed(32), move |world| one_moves(world, level, is_configured)).unwrap();
+fn the_only_central_node_relays_from_another_address() {
+    for is_configured in [true, false] {
+        run(&EngineOptions::seed(32), move |world| one_moves(world, is_configured)).unwrap();
     }
 }
 
@@ -66,7 +66,7 @@ fn a_final_stop_without_central_fails_and_the_next_one_settles() {
 }
 
 async fn all_move(world: World) {
-    let cluster = Cluster::new(&world, 2).await;
+    let cluster = Cluster::new(&world, 4).await;
     let members = (1..=3).map(|id| member(id, &format!("c{id}"))).collect::<String>();
     for id in 1..=3 {
         cluster.issue("central", &format!("c{id}"), DAY).await;
@@ -102,8 +102,8 @@ async fn all_move(world: World) {
 }
 
 /// Unless `is_configured`, the member list keeps the old address, and only the edge's seed leads to the new one.
-async fn one_moves(world: World, level: u16, is_configured: bool) {
-    let cluster = Cluster::single(&world, level, DAY).await;
+async fn one_moves(world: World, is_configured: bool) {
+    let cluster = Cluster::single(&world, wire::LEVEL, DAY).await;
     cluster.issue("edge", "e1", DAY).await;
     cluster.start_edge("e1", "");
     cluster.pays("e1").await;
@@ -113,7 +113,6 @@ async fn one_moves(world: World, level: u16, is_configured: bool) {
     if is_configured {
         cluster.until("the address is corrected", async || cluster.has_current_addresses().await).await;
     }
-    assert_eq!(cluster.status().await.unwrap().level, level);
 }
 
 #[expect(
@@ -121,7 +120,7 @@ async fn one_moves(world: World, level: u16, is_configured: bool) {
     reason = "one sequence of steps, in which each assertion counts as a branch"
 )]
 async fn renewed_and_revoked(world: World) {
-    let cluster = Cluster::single(&world, 2, 15 * SECOND).await;
+    let cluster = Cluster::single(&world, 4, 15 * SECOND).await;
     let issuer = json!({"authorities": cluster.ca.certificate, "key": cluster.ca.key, "validity_s": 20});
     cluster.post("/v1/issuer", issuer).await.unwrap();
     let token = cluster.token().await;

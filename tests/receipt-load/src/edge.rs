@@ -146,7 +146,7 @@ impl Session {
                 return Ok(());
             }
             window.update(now, acked);
-            while let Some(next) = window.next_batch(made, true) {
+            while let Some(next) = window.next_batch(made) {
                 let receipts = workload.receipts(next.first..made.min(next.first + next.limit as u64));
                 let batch =
                     ReceiptBatch { incarnation: self.welcome.incarnation, first: next.first, receipts };

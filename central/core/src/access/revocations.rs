@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::level::FIRST_LEVEL;
 use base::{KeyHash, Only, WallMs};
 use wire::catalog::issuer::{ClientMapping, Issuer};
 use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId, Owner, RoleBinding, Tenant};
@@ -250,10 +249,7 @@ impl<'a> FileObjects<'a> {
     }
 
     fn expire(&self, key: &mut Key) {
-        let RevocationContext { level, now, .. } = self.context;
-        if level == FIRST_LEVEL {
-            key.revoked = true;
-        } else if !key.revoked && key.expires().is_none_or(|end| end > now) {
+        if !key.revoked && key.expires().is_none_or(|end| end > self.context.now) {
             // Not the present, because edges judge an expiry by their own clocks.
             key.edit_lifecycle(|lifecycle| lifecycle.expires = Some(WallMs::default()));
         }

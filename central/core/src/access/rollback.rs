@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Feature, Name};
+use base::Name;
 use wire::catalog::{BudgetScope, Catalog, CatalogObject, Change, Key, ObjectId, PersonalKeys};
 
 use crate::EpochHistory;
@@ -69,10 +69,7 @@ pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHisto
 
 /// Gives `old` the tenants and apps that minted keys need and it lacks, with everything of theirs, so that those keys keep
 /// working within their budgets. Returns the number of such tenants.
-pub fn keep_minted_owners(old: &mut Catalog, current: &Catalog, level: u16) -> usize {
-    if !Feature::PartialRollback.exists_at(level) {
-        return 0;
-    }
+pub fn keep_minted_owners(old: &mut Catalog, current: &Catalog) -> usize {
     let minted = current.keys.values().filter(|key| current.is_minted(&ObjectId::Key(key.name.clone())));
     let mut apps = minted.map(|key| (key.tenant.clone(), key.app.clone())).collect_set();
     apps.retain(|app| !old.apps.contains_key(app));

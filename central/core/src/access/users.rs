@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Feature, Since};
+use base::Since;
 use jwt::{Claims, VerifiedToken};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
@@ -86,19 +86,15 @@ fn printable(claims: &Claims, claim: &str) -> Option<String> {
 }
 
 impl Principal {
-    /// The user of a token, in a mesh of the format level `level`; `None` if its issuer has no `sign_in`.
+    /// The user of a token; `None` if its issuer has no `sign_in`.
     #[must_use]
-    pub fn of_token(token: &VerifiedToken<'_>, catalog: &Catalog, level: u16) -> Option<Self> {
+    pub fn of_token(token: &VerifiedToken<'_>, catalog: &Catalog) -> Option<Self> {
         let sign_in = token.issuer.sign_in.as_ref()?;
         Some(Self::User {
             issuer: token.issuer.name.clone(),
             subject: token.subject.clone(),
             groups: token.claims.texts(&sign_in.groups_claim).map(str::to_owned).collect(),
-            profile: Since(
-                Feature::UserProfiles
-                    .exists_at(level)
-                    .then(|| Box::new(UserProfile::new(token, sign_in, catalog))),
-            ),
+            profile: Since(Some(Box::new(UserProfile::new(token, sign_in, catalog)))),
         })
     }
 
@@ -174,7 +170,7 @@ mod tests {
     use crate::audit::AuditActor;
 
     #[test]
-    fn a_readable_name_is_stored_only_from_level_3() {
+    fn a_user_is_stored_with_a_readable_name() {
         let issuer = Issuer {
             key_source: KeySource::Inline(vec![TestSigner::new(1).public_key()]),
             algorithms: vec![SignatureAlgorithm::EdDsa],
@@ -186,15 +182,13 @@ mod tests {
         let signed = TestSigner::new(1).sign(&claims);
         let token =
             jwt::verify(signed.as_bytes(), [&issuer], jwt::Purpose::SignIn, WallMs::default()).unwrap();
-        let [old, new] = [2, 3].map(|level| Principal::of_token(&token, &Catalog::default(), level).unwrap());
-        assert_eq!((old.profile(), new.display_name().as_deref()), (None, Some("A")));
-        for (user, fields) in [(old, 4), (new, 5)] {
-            let actor = AuditActor { display_name: user.display_name().into(), ..AuditActor::default() };
-            assert_eq!(json!(actor).as_object().unwrap().len(), fields);
-            let stored = (user, actor);
-            let bytes = wire::codec::encode(&stored).unwrap();
-            assert_eq!(wire::codec::decode::<(Principal, AuditActor)>(&bytes).unwrap(), stored);
-        }
+        let user = Principal::of_token(&token, &Catalog::default()).unwrap();
+        assert_eq!(user.display_name().as_deref(), Some("A"));
+        let actor = AuditActor { display_name: user.display_name().into(), ..AuditActor::default() };
+        assert_eq!(json!(actor).as_object().unwrap().len(), 5);
+        let stored = (user, actor);
+        let bytes = wire::codec::encode(&stored).unwrap();
+        assert_eq!(wire::codec::decode::<(Principal, AuditActor)>(&bytes).unwrap(), stored);
     }
 
     #[test]

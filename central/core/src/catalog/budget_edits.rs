@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use base::Feature;
 use wire::catalog::{Budget, Catalog};
 
 use crate::access::tenant_of_budget;
@@ -25,7 +24,7 @@ pub(crate) fn replaced<'a>(old: &'a Catalog, new: &'a Catalog) -> Vec<(&'a Budge
 }
 
 /// The effect of an edit on a budget's spending, for a plan; `None` if the budget keeps its ID.
-pub(crate) fn warning(old: &Catalog, (new, after): (&Catalog, &Budget), level: u16) -> Option<String> {
+pub(crate) fn warning(old: &Catalog, (new, after): (&Catalog, &Budget)) -> Option<String> {
     let before = old.budgets.get(&after.name)?;
     if (&before.scope, before.unit, before.window, &before.zone.name)
         == (&after.scope, after.unit, after.window, &after.zone.name)
@@ -38,8 +37,6 @@ pub(crate) fn warning(old: &Catalog, (new, after): (&Catalog, &Budget), level: u
         "its spending is not known by user"
     } else if changes_tenant((old, before), (new, after)) {
         "its spending is another tenant's"
-    } else if !Feature::BudgetInheritance.exists_at(level) {
-        "keeping its spending needs `portolan nodes level 3`"
     } else {
         return Some("all that its current window has spent still counts against the limit".to_owned());
     };

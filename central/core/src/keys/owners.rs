@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base::{Feature, KeyHash, Name, TenantName};
 use serde_json::{Map, Value, json};
 use settings::{SettingError, escape_controls};
-use wire::catalog::{BudgetScope, Catalog, CatalogObject, Change, ObjectId, Owner, SecretIssue};
+use wire::catalog::{BudgetScope, Catalog, Change, ObjectId, Owner, SecretIssue};
 
 use crate::yaml::defaults::DEFAULT_OWNER;
 use crate::yaml::{self, SourceFile};
@@ -29,7 +29,6 @@ pub fn with_owners(
     (tenant, app): (&TenantName, &Name),
     new_tenant: Option<TenantDefinition>,
     mut minted: Vec<Change>,
-    level: u16,
 ) -> Result<Vec<Change>, Vec<SettingError>> {
     let needs_app = app.as_str() == DEFAULT_OWNER
         && current.tenants.contains_key(tenant)
@@ -50,11 +49,6 @@ pub fn with_owners(
             return Err(vec![SettingError::unplaced(message)]);
         }
         changes.extend([Change::Put(object), Change::set_owner(id, Owner::Api)]);
-    }
-    for change in minted.iter_mut().filter(|_change| !Feature::SecretStamps.exists_at(level)) {
-        if let Change::Put(CatalogObject::Key(key)) = change {
-            key.edit_lifecycle(|lifecycle| lifecycle.issue = None);
-        }
     }
     changes.append(&mut minted);
     Ok(changes)

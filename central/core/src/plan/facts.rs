@@ -16,7 +16,7 @@ mod typed_price;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Feature, Price};
+use base::Price;
 use wire::catalog::names::ModelNames;
 use wire::catalog::policy::listing::{ANY_NAME, INHERITED, ModelFacts, StoredFacts};
 use wire::catalog::{Catalog, CatalogObject, Change, Dialect, Model, ObjectId, Operation, Owner};
@@ -34,7 +34,7 @@ pub(crate) use typed_price::omit_listed_rates;
 
 /// Completes the models that the files define, and those whose provider they change.
 pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig, context: &PlanContext) {
-    fill_unlisted_prices(next, current, context.level);
+    fill_unlisted_prices(next, current);
     // Single models take entries and settings from completed wildcards.
     for are_patterns in [true, false] {
         for model in completed(next, current, parsed, context, are_patterns) {
@@ -44,16 +44,15 @@ pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig,
     copies::keep(next, current);
     overlay::follow_wildcards(next, current, parsed);
     inherit_audiences(next, current, |id| parsed.owners.contains_key(id), context.level);
-    copies::add(next, context.level, parsed.owners.values().any(|owner| *owner == Some(Owner::Api)));
+    copies::add(next, parsed.owners.values().any(|owner| *owner == Some(Owner::Api)));
 }
 
 /// A provider keeps its price for unlisted models, and a new one gets the catalogue's.
-fn fill_unlisted_prices(next: &mut Catalog, current: &Catalog, level: u16) {
+fn fill_unlisted_prices(next: &mut Catalog, current: &Catalog) {
     let mut prices = source::UnlistedPrices::default();
     for changed in current.providers.diff(&next.providers.clone()) {
         if let Some(provider) = next.providers.get_mut(changed.key)
             && provider.default_prices.unlisted.is_none()
-            && Feature::DetailedPrices.exists_at(level)
         {
             provider.default_prices.unlisted.0 = match changed.old {
                 Some(old) => old.default_prices.unlisted.0.clone(),
@@ -97,7 +96,7 @@ fn completed(
         let stated = store(&mut model, None);
         let is_first = stated.is_none() && old.and_then(Model::stored_facts).is_none();
         let lacks_price = is_first && !parsed.names_preset(&id) && is_described_by_hand(&model);
-        if Feature::ModelFacts.exists_at(context.level) && !lacks_price {
+        if !lacks_price {
             // The facts of a model that only its provider's change concerns are the stored ones.
             let entries = stated
                 .as_ref()
@@ -110,7 +109,6 @@ fn completed(
                 entries: entries.unwrap_or_default(),
                 has_own_operations,
                 wildcard: names.wildcard_for(&model),
-                level: context.level,
             };
             model = with_facts(model, old, next, request);
             if stated.is_none() {
@@ -160,11 +158,10 @@ struct FactRequest<'a> {
     entries: BTreeMap<String, ModelFacts>,
     has_own_operations: bool,
     wildcard: Option<&'a Model>,
-    level: u16,
 }
 
 fn with_facts(mut model: Model, old: Option<&Model>, next: &Catalog, request: FactRequest<'_>) -> Model {
-    let FactRequest { date, entries, mut has_own_operations, wildcard, level } = request;
+    let FactRequest { date, entries, mut has_own_operations, wildcard } = request;
     if let Some(old) = old.filter(|_old| date.is_some()) {
         has_own_operations &= !clear_filled(&mut model, old);
     }
@@ -175,14 +172,14 @@ fn with_facts(mut model: Model, old: Option<&Model>, next: &Catalog, request: Fa
             && (!stored.models.is_empty() || model.price.is_some() || date.is_some())
     });
     let mut facts = match kept {
-        Some(kept) if date == Some(LATEST) || !entries.is_empty() => Some(updated(kept, &source, level)),
+        Some(kept) if date == Some(LATEST) || !entries.is_empty() => Some(updated(kept, &source)),
         Some(kept) => Some(kept.clone()),
         None if date.is_none()
             && (is_complete(&model) || old.is_some_and(|old| stays_without(&model, old))) =>
         {
             None
         }
-        None => wildcard.and_then(|of| source.entry_at(of)).or_else(|| source.look_up(level)),
+        None => wildcard.and_then(|of| source.entry_at(of)).or_else(|| source.look_up()),
     };
     for (name, entry) in entries {
         let facts = facts.get_or_insert_with(|| source.without_entries());
@@ -191,7 +188,7 @@ fn with_facts(mut model: Model, old: Option<&Model>, next: &Catalog, request: Fa
             facts.models.get(&name).map_or((None, true), |old| (old.audio, old.is_current));
         let is_own =
             if model.name.is_pattern() { model.matched_part(&name).is_some() } else { name == ANY_NAME };
-        let entry = source.fitted(ModelFacts { audio, is_current, ..entry }, level).filter(|_entry| is_own);
+        let entry = source.fitted(ModelFacts { audio, is_current, ..entry }).filter(|_entry| is_own);
         facts.models.extend(entry.map(|entry| (name, entry)));
     }
     if let Some(mut facts) = facts {
@@ -236,10 +233,10 @@ fn stays_without(model: &Model, old: &Model) -> bool {
 }
 
 /// The stored facts with this release's, if those are newer. An entry that the catalogue has dropped stays.
-fn updated(kept: &StoredFacts, source: &FactSource, level: u16) -> StoredFacts {
+fn updated(kept: &StoredFacts, source: &FactSource) -> StoredFacts {
     let mut facts = kept.clone();
     if kept.date.as_str() < model_facts::date()
-        && let Some(newer) = source.look_up(level)
+        && let Some(newer) = source.look_up()
     {
         facts.date = newer.date;
         facts.models.extend(newer.models);

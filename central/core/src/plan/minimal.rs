@@ -53,7 +53,7 @@ pub fn export(catalog: &Catalog, level: u16) -> Value {
     }
     // Objects can affect each other, so one that the whole file would change is written in full.
     let files: Vec<_> = forms.iter().map(|(object, form)| file(object.kind(), &object.id(), form)).collect();
-    let changed = parse(&files, catalog, level).ok().map(|mut parsed| {
+    let changed = parse(&files, catalog).ok().map(|mut parsed| {
         catalog
             .changes_to(&merged(catalog, &mut parsed, false, &context))
             .iter()
@@ -78,13 +78,9 @@ pub(super) fn file(kind: ObjectKind, id: &ObjectId, form: &Value) -> SourceFile 
 }
 
 /// Reads files that hold no secret.
-pub(super) fn parse(
-    files: &[SourceFile],
-    current: &Catalog,
-    level: u16,
-) -> Result<ParsedConfig, Vec<SettingError>> {
+pub(super) fn parse(files: &[SourceFile], current: &Catalog) -> Result<ParsedConfig, Vec<SettingError>> {
     let hash = |name: &[u8]| KeyHash::of_digest(ring::digest::digest(&ring::digest::SHA256, name).as_ref());
-    yaml::read_at(level, files, current, &BTreeSet::<KeyHash>::new(), &hash)
+    yaml::read(files, current, &BTreeSet::<KeyHash>::new(), &hash)
 }
 
 /// The objects from which a model takes values.
@@ -177,12 +173,12 @@ impl FormMinimizer<'_> {
     }
 
     fn read(&self, form: &Value) -> Option<Vec<CatalogObject>> {
-        Some(parse(&[file(self.kind, &self.id, form)], &self.base, self.context.level).ok()?.objects)
+        Some(parse(&[file(self.kind, &self.id, form)], &self.base).ok()?.objects)
     }
 
     /// The object after `form` is applied to `current`.
     fn planned(&self, form: &Value, current: &Catalog) -> Option<CatalogObject> {
-        let mut parsed = parse(&[file(self.kind, &self.id, form)], current, self.context.level).ok()?;
+        let mut parsed = parse(&[file(self.kind, &self.id, form)], current).ok()?;
         merged(current, &mut parsed, false, self.context).object(&self.id)
     }
 }

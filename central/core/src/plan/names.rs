@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Feature, wildcard};
+use base::wildcard;
 use wire::catalog::names::ModelNames;
 use wire::catalog::policy::listing::FAMILIES;
 use wire::catalog::{Catalog, Model};
@@ -11,8 +11,8 @@ use wire::catalog::{Catalog, Model};
 use super::warnings::list_names;
 
 /// Records at each wildcard the names that another wildcard, or an undated name, would now take from it.
-pub(super) fn keep(next: &mut Catalog, current: &Catalog, level: u16) {
-    if !Feature::WildcardReferences.exists_at(level) || current.has_same_serving(next) {
+pub(super) fn keep(next: &mut Catalog, current: &Catalog) {
+    if current.has_same_serving(next) {
         return;
     }
     let referenced = current.wildcard_references();

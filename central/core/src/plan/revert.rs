@@ -145,7 +145,7 @@ fn without_change(
     if files.is_empty() {
         return Ok(next);
     }
-    let faults = match minimal::parse(&files, &next, context.level) {
+    let faults = match minimal::parse(&files, &next) {
         Ok(parsed) => match resolve(&next, parsed, false, context) {
             resolved if resolved.faults.is_empty() => return Ok(Catalog::clone(&resolved.next)),
             resolved => resolved.faults,

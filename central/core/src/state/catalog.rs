@@ -168,7 +168,9 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         let to = old.epoch;
-        access::keep_minted_owners(&mut old, &self.catalog, self.level());
+        if self.supports(Feature::PartialRollback) {
+            access::keep_minted_owners(&mut old, &self.catalog);
+        }
         let returning = match self.used_names.restore(&mut old, &self.catalog) {
             Ok(returning) => returning,
             Err(why) => return CommandReply::Refused(CommandRejection::Invalid(vec![why])),

@@ -36,9 +36,9 @@ fn without_version(url: &str, dialect: Dialect, request: &RequestOverrides) -> S
 }
 
 /// The dialects of the providers in a document. Invalid providers are reported when they are read.
-pub(super) fn provider_dialects(root: &SettingNode<'_>, level: u16) -> BTreeMap<Name, Dialect> {
+pub(super) fn provider_dialects(root: &SettingNode<'_>) -> BTreeMap<Name, Dialect> {
     let dialect_of = |item: &SettingNode<'_>| {
-        let expanded = presets::expand("providers", item, level).ok()?;
+        let expanded = presets::expand("providers", item).ok()?;
         let provider = SettingNode { file: item.file, path: String::new(), value: &expanded };
         let given = provider.field("dialect").and_then(|dialect| text(dialect.value).ok());
         let dialect = Dialect::ALL.into_iter().find(|dialect| Some(dialect.as_str()) == given.as_deref());

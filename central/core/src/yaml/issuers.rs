@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::level::FIRST_LEVEL;
-use base::{Feature, Name, TenantName};
+use base::{Name, TenantName};
 use serde_json::Value;
 use settings::scalar::{FLAG, MODEL_NAME, NAME, Scalar, U32};
 use settings::shape::Shape::{List, MapOf, OneOf, Type};
@@ -199,7 +198,7 @@ fn sign_in_with_secret(
     let current = name.and_then(|name| file.current.issuers.get(name)?.sign_in.as_ref());
     let given = fields.mapping("sign_in", |of| {
         let mut secret = None;
-        sign_in(of, file.secrets, file.level, current, &mut secret).map(|read| (read, secret))
+        sign_in(of, file.secrets, current, &mut secret).map(|read| (read, secret))
     });
     let Some((read, secret)) = given? else { return Some(None) };
     let id = CredentialId::of_issuer(name?, url?);
@@ -209,7 +208,7 @@ fn sign_in_with_secret(
 
 section! {
     /// Stores the client secret in `secret`.
-    fn sign_in(fields, secrets: SecretReader<'_>, level: u16, current: Option<&SignIn>, secret: &mut Option<FieldSecret>) -> SignIn as "sign_in";
+    fn sign_in(fields, secrets: SecretReader<'_>, current: Option<&SignIn>, secret: &mut Option<FieldSecret>) -> SignIn as "sign_in";
     /// The ID of the application that is registered at the issuer.
     client_id: required(CLAIM);
     /// The application's secret, if it has one. Stored encrypted. Default: unchanged.
@@ -231,16 +230,7 @@ section! {
     }
     /// Identifies users by access tokens with this `aud`, which the admin API then also takes as bearer tokens; neither
     /// `client_id` nor one of the issuer's `audiences`. Default: the ID token identifies them.
-    audience: custom(
-        TEXT,
-        // Level 2 has no sign-in by the ID token. A file with a secret gets the error about the level instead.
-        if level > FIRST_LEVEL && !Feature::IdTokenSignIn.exists_at(level) && secret.is_none() {
-            fields.required("audience", claim)
-        } else {
-            fields.or("audience", claim, String::new())
-        },
-        |of| (!of.is_empty()).then_some(of)
-    );
+    audience: custom(TEXT, fields.or("audience", claim, String::new()), |of| (!of.is_empty()).then_some(of));
     uses_id_token: computed(audience.as_ref().map(String::is_empty));
     /// The claim that lists a user's groups, or a JSON Pointer such as `/realm_access/roles`.
     groups_claim: or_shown(CLAIM, DEFAULT_GROUPS_CLAIM.to_owned());

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::Feature;
 use mcp::{AllowList, ItemKind, ToolDigest};
 use settings::scalar::{DOLLARS, FLAG, STRING, between};
 use settings::shape::Shape::{MapOf, OneOf};
@@ -32,21 +31,13 @@ const CLIENT_CREDENTIALS: [&str; 8] = [
     "sec-websocket-protocol",
 ];
 
-/// Gives a URL with a query the slash that ends its host. Nodes before level 3 refuse such a URL.
-pub(super) fn with_query(
-    fields: &mut FieldReader<'_, '_>,
-    name: &'static str,
-    url: String,
-    level: u16,
-) -> String {
+/// Gives a URL with a query the slash that ends its host.
+pub(super) fn with_query(url: String) -> String {
     let Some((base, query)) = url.split_once('?') else { return url };
-    if !Feature::McpUrlQueries.exists_at(level) {
-        fields.invalid(name, "may have a query only for an MCP server, and from format level 3");
-    }
     format!("{base}{}?{query}", if base.matches('/').count() == 2 { "/" } else { "" })
 }
 
-/// Reads the settings of a model. An MCP server always has some, so that no mesh below format level 2 accepts it.
+/// Reads the settings of a model. An MCP server always has some.
 pub(super) fn server(
     fields: &mut FieldReader<'_, '_>,
     dialect: Option<Dialect>,

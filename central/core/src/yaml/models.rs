@@ -1,7 +1,7 @@
 //! The settings of a model.
 
+use base::ModelName;
 use base::tokenizer::TokenizerRef;
-use base::{Feature, ModelName};
 use serde_json::Value;
 use settings::scalar::{MODEL_NAME, NAME, POSITIVE, Scalar, TOKEN_COUNT, one_of};
 use settings::shape::Shape::{AnyOf, Defined, List, MapOf, Raw};
@@ -57,9 +57,6 @@ section! {
         let listed = fields.list("operations", OPERATION.parse);
         let (listed, behaviour) = traits::capabilities::read(fields, listed);
         let listed = listed.map(|given| given.or_else(|| fields.has("passthrough").then(|| vec![Operation::Passthrough])));
-        if listed.iter().flatten().any(|all| all.contains(&Operation::Extension)) && !Feature::Engines.exists_at(file.level) {
-            fields.invalid("operations", Feature::Engines.upgrade_message("`extension`"));
-        }
     }
     /// The operations that the model serves. Default: the preset's or the catalogue's, or `[chat]`;
     /// `[infer]` for KServe and Triton; `[mcp]` for MCP.

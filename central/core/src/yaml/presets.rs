@@ -4,7 +4,6 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-use base::Feature;
 use settings::shape::Shape;
 use settings::shape::Shape::{Defined, Names};
 use settings::{FieldKey, SettingError, SettingNode, SettingValue, SourcePosition, ValueKind, text};
@@ -23,17 +22,9 @@ pub(crate) fn names() -> Vec<&'static str> {
     PARSED_PRESETS.iter().map(|(key, _preset)| key.name.as_str()).collect()
 }
 
-/// Adds the preset's fields to an item of `list`, unless the item sets them. Fields that a mesh at format `level`
-/// cannot store are left out, so that a file with a preset applies at every level.
-pub(super) fn expand<'a>(
-    list: &str,
-    item: &SettingNode<'a>,
-    level: u16,
-) -> Result<Cow<'a, SettingValue>, SettingError> {
+/// Adds the preset's fields to an item of `list`, unless the item sets them.
+pub(super) fn expand<'a>(list: &str, item: &SettingNode<'a>) -> Result<Cow<'a, SettingValue>, SettingError> {
     let (inherited, named): (&[&str], _) = match (list, field(fields(item.value), "preset")) {
-        ("providers", Some(named)) if !Feature::PresetTraits.exists_at(level) => {
-            (&["dialect", "base_url", "auth", "request"], named)
-        }
         ("providers", Some(named)) => (
             &[
                 "dialect",
@@ -48,12 +39,7 @@ pub(super) fn expand<'a>(
             ],
             named,
         ),
-        ("models", Some(named)) if !Feature::PresetTraits.exists_at(level) => {
-            (&["dialect", "request", "mapping"], named)
-        }
-        ("models", Some(named))
-            if Feature::PresetDefaults.exists_at(level) && field(fields(item.value), "lora").is_none() =>
-        {
+        ("models", Some(named)) if field(fields(item.value), "lora").is_none() => {
             (&["dialect", "request", "mapping", "traits", "apis", "errors", "response", "serving"], named)
         }
         ("models", Some(named)) => {
@@ -72,12 +58,9 @@ pub(super) fn expand<'a>(
     let other_scheme = scheme(item.value).is_some_and(|own| Some(own) != scheme(preset));
     // An operator who allowed unpriced tools gets no fees or holds for them from an upgrade.
     let unpriced = field(&own, "request").and_then(|request| text(field(fields(request), "unpriced")?).ok());
-    let takes_fees = Feature::PresetDefaults.exists_at(level) && unpriced.as_deref() != Some("allow");
-    let newer = field(fields(preset), "from_level_3").filter(|_newer| takes_fees);
-    let newest = field(fields(preset), "from_level_4").filter(|_newest| Feature::Engines.exists_at(level));
+    let fees = field(fields(preset), "tool_fees").filter(|_fees| unpriced.as_deref() != Some("allow"));
     let mut preset = fields(preset).to_vec();
-    fill(&mut preset, newest.map(fields).unwrap_or_default(), named.at);
-    fill(&mut preset, newer.map(fields).unwrap_or_default(), named.at);
+    fill(&mut preset, fees.map(fields).unwrap_or_default(), named.at);
     preset.retain(|(key, _value)| {
         inherited.contains(&key.name.as_str()) && !(other_scheme && key.name == "auth")
     });
@@ -85,14 +68,13 @@ pub(super) fn expand<'a>(
     // Replicas with a hosted service's preset are proxies of that service.
     let is_proxy = service != Some(crate::model_facts::SELF_HOSTED)
         && ["provider", "price", "lora"].into_iter().all(|name| field(&own, name).is_none());
-    if let Some((service, (key, _value))) = service
-        .zip(own.first())
-        .filter(|_| (list == "providers" || is_proxy) && Feature::PresetDefaults.exists_at(level))
+    if let Some((service, (key, _value))) =
+        service.zip(own.first()).filter(|_| list == "providers" || is_proxy)
     {
         let value = SettingValue { at: named.at, kind: ValueKind::Text(service.to_owned()) };
         preset.push((FieldKey { name: "catalogue".to_owned(), ..key.clone() }, value));
     }
-    if list == "models" && Feature::Engines.exists_at(level) {
+    if list == "models" {
         preset.extend(engine_operations(&own, named));
     }
     fill(&mut own, &preset, named.at);

@@ -1,6 +1,6 @@
 # What `preset: NAME` stands for. A provider takes dialect, base_url, auth, request, default_prices, traits, apis, errors and
 # response; a model takes dialect, request, mapping, serving and the last four. Default prices are list prices of December 2026, given only
-# where they are the same for a provider's current models. The fees under from_level_3 are added at that format level, except with `unpriced: allow`.
+# where they are the same for a provider's current models. The tool_fees are added too, except with `unpriced: allow`.
 
 openai:
   base_url: https://api.openai.com
@@ -10,23 +10,23 @@ openai:
   apis: {responses: {enabled: true}}
   # Priority costs 1.67 to 2.5 times the standard rates, by model: give it in the model's price.
   default_prices: &half_for_flex {service_tiers: {flex: {times: 0.5}}}
-  from_level_3: &openai_tools
+  tool_fees: &openai_tools
     default_prices:
       web_search: 0.01
       # Images are priced at the largest size of gpt-image-1.
       tools: {code_execution: 0.03, file_search: 0.0025, image_generation: 0.25, image_generation_medium: 0.063, image_generation_low: 0.016}
-openai-responses: {dialect: responses, base_url: "https://api.openai.com", traits: *openai, default_prices: *half_for_flex, from_level_3: *openai_tools}
+openai-responses: {dialect: responses, base_url: "https://api.openai.com", traits: *openai, default_prices: *half_for_flex, tool_fees: *openai_tools}
 anthropic:
   dialect: anthropic
   base_url: https://api.anthropic.com
   default_prices: {service_tiers: {fast: {times: 2}}, web_search: 0.01}
   # A container costs $0.05 an hour, for at least five minutes. Responses do not report its time.
-  from_level_3: {default_prices: {tools: {code_execution: 0.0042}}}
+  tool_fees: {default_prices: {tools: {code_execution: 0.0042}}}
 gemini:
   dialect: gemini
   base_url: https://generativelanguage.googleapis.com
   default_prices: {service_tiers: {flex: {times: 0.5}, priority: {times: 1.8}}}
-  from_level_3: &google_tools {default_prices: {web_search: 0.014, tools: {maps: 0.014}}}
+  tool_fees: &google_tools {default_prices: {web_search: 0.014, tools: {maps: 0.014}}}
 
 # Give base_url: https://RESOURCE.openai.azure.com, and the deployment as upstream_model.
 azure:
@@ -45,7 +45,7 @@ azure:
       realtime: "/openai/v1/realtime?model={{model}}"
     cap_field: max_completion_tokens
   apis: &azure_responses {responses: {request: {chat_path: /openai/v1/responses}}}
-  from_level_3: &azure_tools
+  tool_fees: &azure_tools
     default_prices:
       web_search: 0.014
       tools: {code_execution: 0.033, file_search: 0.0025, image_generation: 0.25, image_generation_medium: 0.063, image_generation_low: 0.016}
@@ -54,7 +54,7 @@ azure-responses:
   dialect: responses
   auth: {scheme: header, name: api-key}
   request: {chat_path: /openai/v1/responses}
-  from_level_3: *azure_tools
+  tool_fees: *azure_tools
 azure-deployments:
   traits: *azure
   auth: {scheme: header, name: api-key}
@@ -71,7 +71,7 @@ azure-deployments:
       realtime: "/openai/v1/realtime?model={{model}}"
     cap_field: max_completion_tokens
   apis: *azure_responses
-  from_level_3: *azure_tools
+  tool_fees: *azure_tools
 
 # Give base_url: https://bedrock-runtime.REGION.amazonaws.com, and auth: {region: REGION}.
 bedrock:
@@ -92,7 +92,7 @@ vertex:
     chat_path: "/publishers/google/models/{{model}}:generateContent"
     stream_path: "/publishers/google/models/{{model}}:streamGenerateContent?alt=sse"
     embeddings_path: "/publishers/google/models/{{model}}:predict"
-  from_level_3: *google_tools
+  tool_fees: *google_tools
 vertex-anthropic:
   dialect: anthropic
   auth: *service_account
@@ -126,12 +126,12 @@ groq:
   request:
     cap_field: max_completion_tokens
     remove: [prompt_cache_key, prompt_cache_options, prompt_cache_retention, safety_identifier, verbosity]
-  from_level_3: {default_prices: {web_search: 0.005}}
+  tool_fees: {default_prices: {web_search: 0.005}}
 openrouter:
   base_url: https://openrouter.ai/api
   traits: {service: openrouter}
   request: {paths: {images: /v1/images}}
-  from_level_3: {default_prices: {web_search: 0.01}}
+  tool_fees: {default_prices: {web_search: 0.01}}
 mistral:
   base_url: https://api.mistral.ai
   traits: {service: mistral}
@@ -164,7 +164,7 @@ xai:
   # Only its Responses API runs hosted tools.
   apis: {responses: {request: {remove: [metadata]}}}
   # A search of X is billed for each post and profile that it returns, so no fee for a call covers it.
-  from_level_3: {default_prices: {web_search: 0.005, tools: {code_execution: 0.005, file_search: 0.0025}}}
+  tool_fees: {default_prices: {web_search: 0.005, tools: {code_execution: 0.005, file_search: 0.0025}}}
 minimax: {base_url: "https://api.minimax.io", request: *newer_cap}
 cerebras:
   base_url: https://api.cerebras.ai
@@ -177,8 +177,8 @@ deepinfra: {base_url: "https://api.deepinfra.com/v1/openai", request: *versioned
 # Servers of one's own.
 # With these two services, a model gets cache salts, the gateway's priority, further paths such as /tokenize, and the
 # operations chat and completions, or embeddings or rerank if its name suggests that.
-vllm: {dialect: openai, from_level_4: {traits: {service: vllm}}}
-sglang: {dialect: openai, from_level_4: {traits: {service: sglang}}}
+vllm: {dialect: openai, traits: {service: vllm}}
+sglang: {dialect: openai, traits: {service: sglang}}
 llama.cpp: {request: *older_cap}
 ollama: {request: *older_cap, serving: {on_demand: true}}
 tgi: {request: *older_cap}

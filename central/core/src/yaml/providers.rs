@@ -30,14 +30,9 @@ section! {
     "preset": manual(presets::SHAPE);
     /// The provider's API.
     dialect: or_shown(models::DIALECT, Dialect::Openai);
-    {
-        if dialect == Some(Dialect::Mcp) && file.level == base::level::FIRST_LEVEL {
-            fields.invalid("dialect", "needs format level 2; upgrade every node, then run `portolan nodes level 2`");
-        }
-    }
     /// Root of the API, without `/v1beta` or an operation's path. Default: required, unless the preset has one.
     base_url: custom(TEXT, fields.required("base_url", text), |url| url);
-    { let base_url = base_url.map(|url| mcp::with_query(fields, "base_url", url, file.level)); }
+    { let base_url = base_url.map(mcp::with_query); }
     /// The region where the provider processes data. Without it, the provider gets no request with a `residency`.
     region: optional(REGION_NAME);
     /// Regions whose edges get the credentials and call the provider without central's relay.

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use base::{Feature, ModelName, Name};
+use base::{ModelName, Name};
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use settings::scalar::{FLAG, POSITIVE, REGION_NAME, STRING, Scalar, U32, U64, one_of};
 use settings::shape::Shape::MapOf;
 use settings::shape::{BOOLEAN, INTEGER, TEXT};
-use settings::{FieldReader, SettingValue, ValueParser, flag, positive, word};
+use settings::{FieldReader, SettingValue, flag, positive, word};
 use wire::catalog::policy::discovery::DnsRecords;
 use wire::catalog::policy::registration::RegistrationPolicy;
 use wire::catalog::policy::replica::{QueueSettings, ReplicaPolicy};
@@ -38,7 +38,7 @@ pub(super) fn read(
     let repeated = repeated_names(fields);
     let given = fields.mappings("replicas", |one| {
         let mut secret = None;
-        replica(one, file.secrets, file.level, current, &repeated, &mut secret).zip(secret)
+        replica(one, file.secrets, current, &repeated, &mut secret).zip(secret)
     });
     let given = given?;
     let model = model?;
@@ -58,19 +58,19 @@ pub(super) fn to_json(replicas: &[Replica]) -> Value {
 
 section! {
     /// Stores the result of reading the credential in `secret`.
-    fn replica(fields, secrets: SecretReader<'_>, level: u16, current: &[Replica], repeated: &BTreeSet<Name>, secret: &mut Option<Option<FieldSecret>>) -> Replica;
+    fn replica(fields, secrets: SecretReader<'_>, current: &[Replica], repeated: &BTreeSet<Name>, secret: &mut Option<Option<FieldSecret>>) -> Replica;
     [export_first: name region url concurrency requests_per_s requests_per_min tokens_per_min tokens_per_day streams]
     { fields.reject_blank(&principals::LIMIT_FIELDS); }
     /// Unique in the model. The prefix `placed-` is reserved. Default: its host and port, with a hash if replicas share them.
-    name: custom(TEXT, optional_from_level_3(fields, "name", serving::replica_name, level), |name| name);
+    name: custom(TEXT, fields.optional("name", serving::replica_name), |name| name);
     /// The region whose edges call the replica. Default: the mesh's only region.
-    region: custom(TEXT, optional_from_level_3(fields, "region", REGION_NAME.parse, level), |region| region);
+    region: custom(TEXT, fields.optional("region", REGION_NAME.parse), |region| region);
     { let region = region.and_then(|given| given.or_else(|| UNSTATED_REGION.parse().ok())); }
     /// Root of the API, without `/v1beta` or an operation's path.
     url: required(STRING);
     {
         let name = name.and_then(|given| given.or_else(|| default_name(url.as_deref()?, current, repeated)));
-        let url = url.map(|url| mcp::with_query(fields, "url", url, level));
+        let url = url.map(mcp::with_query);
     }
     /// Requests in progress. Default: learned.
     concurrency: optional(U32);
@@ -90,20 +90,6 @@ section! {
         authenticated(fields, name.as_ref(), url.as_deref(), secret.as_ref().map(Option::is_some), current),
         |authenticated| authenticated.then_some(true)
     );
-}
-
-/// Reads a field that is required below level 3, where an older central node may get the same file.
-fn optional_from_level_3<T>(
-    fields: &mut FieldReader<'_, '_>,
-    name: &'static str,
-    read: ValueParser<T>,
-    level: u16,
-) -> Option<Option<T>> {
-    if Feature::ReplicaDefaults.exists_at(level) {
-        fields.optional(name, read)
-    } else {
-        fields.required(name, read).map(Some)
-    }
 }
 
 /// The names that several of a model's replicas have, as given or from their host and port.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::{Epoch, KeyHash, Only, Revision, WallMs};
-use central_core::catalog::limits::{CatalogSizeError, MAX_SIZE_AT_LEVEL_1, check_change, check_size};
+use central_core::catalog::limits::{CatalogSizeError, MAX_SIZE, check_size};
 use central_core::catalog::{IndexedCatalog, check};
 use central_core::yaml::{self, SourceFile};
 use central_core::{
@@ -118,19 +118,7 @@ fn a_commit_that_lacks_a_part_changes_nothing() {
 }
 
 #[test]
-fn placement_needs_a_configured_speed_only_below_level_3() {
-    let empty = IndexedCatalog::default();
-    let mut catalog = Catalog::default();
-    puts("models: [{name: m, serving: {placement: {weights_gb: 5}}}]")
-        .into_iter()
-        .for_each(|put| catalog.apply(put));
-    let placed = empty.successor(catalog);
-    assert!(check_size(&empty, &placed, 2).unwrap_err().to_string().contains("required with `placement`"));
-    assert_eq!(check_size(&empty, &placed, 3), Ok(()));
-}
-
-#[test]
-fn level_1_refuses_what_the_first_release_cannot_decode_and_lets_it_shrink() {
+fn a_configuration_above_the_limit_may_only_shrink() {
     let with_url = |length: usize| {
         let mut catalog = Catalog::default();
         puts("providers: [{name: p, base_url: 'http://p'}]").into_iter().for_each(|put| catalog.apply(put));
@@ -138,16 +126,11 @@ fn level_1_refuses_what_the_first_release_cannot_decode_and_lets_it_shrink() {
         IndexedCatalog::default().successor(catalog)
     };
     let small = with_url(0);
-    let large = with_url(MAX_SIZE_AT_LEVEL_1);
+    let large = with_url(MAX_SIZE);
     let objects: Vec<_> = large.objects().collect();
     assert_eq!(large.size() + 8, codec::decoded_size(&objects));
-    let refused = check_size(&small, &large, 1).unwrap_err();
-    assert!(refused.to_string().ends_with("`portolan nodes level 2`"), "{refused}");
-    assert_eq!(check_size(&small, &large, 2), Ok(()));
-    assert_eq!(check_size(&large, &with_url(MAX_SIZE_AT_LEVEL_1 - 1), 1), Ok(()));
-    let change = described(Epoch(0), objects.into_iter().map(Change::Put).collect());
-    assert!(matches!(check_change(&change, 1), Err(CatalogSizeError::ChangeAtLevel1(_))));
-    assert_eq!(check_change(&change, 2), Ok(()));
+    assert_eq!(check_size(&small, &large), Err(CatalogSizeError::Size(large.size())));
+    assert_eq!(check_size(&large, &with_url(MAX_SIZE - 1)), Ok(()));
 }
 
 fn objects(text: &str) -> Vec<CatalogObject> {

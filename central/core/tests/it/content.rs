@@ -281,16 +281,3 @@ fn lists_are_filtered_by_the_settings_that_the_caller_sees() {
     assert_eq!(names(&Reach::Mesh, "prompt:house"), ["acme", "chat"]);
     assert_eq!(names(&Reach::Tenants(["acme".parse().unwrap()].into()), "prompt:house"), ["acme"]);
 }
-
-#[test]
-fn the_mcp_dialect_needs_format_level_2() {
-    let read = |text: &str| {
-        let files = [yaml::SourceFile { name: "f".into(), text: text.into() }];
-        let revoked = std::collections::BTreeSet::new();
-        yaml::read_at(1, &files, &Catalog::default(), &revoked, &|_secret| base::KeyHash([0; 32]))
-    };
-    let errors = read("providers: [{name: p, dialect: mcp, base_url: 'http://s'}]").unwrap_err();
-    assert!(errors[0].what.contains("portolan nodes level 2"));
-    let server = read("models: [{name: s, dialect: mcp}]").unwrap().objects;
-    assert!(wire::codec::encode(&server).unwrap().starts_with(&[0xff, 2]));
-}

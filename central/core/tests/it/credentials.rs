@@ -139,7 +139,7 @@ struct Mesh {
 impl Mesh {
     fn apply(&mut self, text: &str) -> Result<(), String> {
         let source = SourceFile { name: "mesh.yaml".into(), text: text.into() };
-        let parsed = yaml::read_at(2, &[source], &self.catalog, &BTreeSet::new(), &|_| KeyHash([0; 32]));
+        let parsed = yaml::read(&[source], &self.catalog, &BTreeSet::new(), &|_| KeyHash([0; 32]));
         let parsed = parsed.map_err(|faults| settings::list_faults(&faults))?;
         let resolved = resolve(
             &self.catalog,

@@ -455,14 +455,6 @@ fn no_route_leads_to_a_route() {
 }
 
 #[test]
-fn a_preset_gives_default_prices_only_at_a_level_that_can_store_them() {
-    let sources = [source("providers: [{name: vendor, preset: anthropic}]")];
-    let objects =
-        |level| yaml::read_at(level, &sources, &Catalog::default(), &BTreeSet::new(), &hash).unwrap().objects;
-    assert_eq!([1, 2].map(|level| wire::codec::required_level(&objects(level)).unwrap()), [1, 2]);
-}
-
-#[test]
 fn a_model_inherits_default_prices_and_the_policy_that_it_does_not_give() {
     use base::ServiceTier::{Flex, Priority};
     use wire::catalog::UnpricedAction;

@@ -36,7 +36,7 @@ models:
         for (at, found) in yaml::references(&sources[0]).iter().enumerate() {
             secrets.insert(found, format!("{value}{at}"));
         }
-        let options = ReadOptions { level: 2, secrets: &secrets, allow_unresolved: false };
+        let options = ReadOptions { secrets: &secrets, allow_unresolved: false };
         let hash = |secret: &[u8]| KeyHash([u8::from(secret == b"long-enough-for-a-key-0"); 32]);
         yaml::read_with(options, &sources, &Catalog::default(), &BTreeSet::new(), &hash)
     };

@@ -199,32 +199,30 @@ fn a_mint_advances_the_stamp_but_not_the_epoch_and_its_id_makes_one_key() {
 }
 
 #[test]
-fn a_key_that_comes_with_its_app_has_the_position_of_its_epoch_or_none() {
-    for level in [2, 3] {
-        let mut mesh = Mesh::with("tenants: [{name: new}, {name: acme}]\napps: [{tenant: acme, name: web}]");
-        mesh.run(Command::RaiseLevel { to: level });
-        let definition = KeyDefinition {
-            name: "k".parse().unwrap(),
-            fields: json!({"tenant": "new"}).as_object().unwrap().clone(),
-            budget: None,
-            expires: None,
-            record: MintRecord { at: WallMs::default(), by: "ops".into(), request: None },
-        };
-        let current = mesh.state.catalog();
-        let app = "default".parse::<Name>().unwrap();
-        let complete = |tenant: &str, minted: Vec<Change>| {
-            let tenant: base::TenantName = tenant.parse().unwrap();
-            keys::with_owners(current, (&tenant, &app), None, minted, level).unwrap()
-        };
-        assert!(
-            complete("acme", Vec::new()).is_empty(),
-            "a key must not escape the budgets of its tenant's apps"
-        );
-        let command = mesh.command(complete("new", keys::mint(current, &definition, &secret(1)).unwrap()));
-        mesh.run(command);
-        let position = mesh.key("k").issue().map(|issue| issue.stamp.revision);
-        assert_eq!(position, (level == 3).then_some(Revision(mesh.revision)));
-    }
+fn a_key_that_comes_with_its_app_has_the_position_of_its_epoch() {
+    let mut mesh = Mesh::with("tenants: [{name: new}, {name: acme}]\napps: [{tenant: acme, name: web}]");
+    mesh.run(Command::RaiseLevel { to: 4 });
+    let definition = KeyDefinition {
+        name: "k".parse().unwrap(),
+        fields: json!({"tenant": "new"}).as_object().unwrap().clone(),
+        budget: None,
+        expires: None,
+        record: MintRecord { at: WallMs::default(), by: "ops".into(), request: None },
+    };
+    let current = mesh.state.catalog();
+    let app = "default".parse::<Name>().unwrap();
+    let complete = |tenant: &str, minted: Vec<Change>| {
+        let tenant: base::TenantName = tenant.parse().unwrap();
+        keys::with_owners(current, (&tenant, &app), None, minted).unwrap()
+    };
+    assert!(
+        complete("acme", Vec::new()).is_empty(),
+        "a key must not escape the budgets of its tenant's apps"
+    );
+    let command = mesh.command(complete("new", keys::mint(current, &definition, &secret(1)).unwrap()));
+    mesh.run(command);
+    let position = mesh.key("k").issue().map(|issue| issue.stamp.revision);
+    assert_eq!(position, Some(Revision(mesh.revision)));
 }
 
 #[test]

@@ -42,8 +42,7 @@ fn generated_node_reference_is_current() {
 #[test]
 fn every_kind_has_a_table_and_an_example_and_the_examples_apply_together() {
     let text: String = MESH_PAGE.split("```").filter_map(|block| block.strip_prefix("yaml\n")).collect();
-    let options =
-        ReadOptions { level: wire::LEVEL, secrets: &ResolvedSecrets::default(), allow_unresolved: true };
+    let options = ReadOptions { secrets: &ResolvedSecrets::default(), allow_unresolved: true };
     let empty = Catalog::default();
     let parsed =
         yaml::read_with(options, &[source(&text)], &empty, &BTreeSet::new(), &|_secret| KeyHash([0; 32]))

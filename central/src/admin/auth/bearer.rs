@@ -259,7 +259,7 @@ impl AdminState {
         }
         let refusal = |error: TokenError| user_refusal(credential, catalog, self.consensus.wall(), &error);
         let token = verified.map_err(refusal)?;
-        let user = Principal::of_token(&token, catalog, self.consensus.read(ReplicatedState::level));
+        let user = Principal::of_token(&token, catalog);
         let user = user.ok_or_else(|| refusal(TokenError::Issuer))?;
         if self.overview.sessions.has_quorum()
             && self.record_sign_in(&user, &token, true).await.is_err()

@@ -104,7 +104,7 @@ impl AdminState {
         }
         // The token alone often has all that is needed, and the endpoint may be at a host that central cannot reach.
         let unread = flow.add_user_info(tokens, &mut token.claims).await.err();
-        let user = Principal::of_token(&token, &catalog, self.consensus.read(ReplicatedState::level));
+        let user = Principal::of_token(&token, &catalog);
         let user = user.filter(|user| !self.consensus.read(|state| state.is_barred(user)));
         let user = user.ok_or_else(|| failed("the user is on the issuer's deny-list"))?;
         let is_partial = unread.is_some() || user.profile().is_some_and(|profile| profile.warning.is_some());

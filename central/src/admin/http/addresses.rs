@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use base::{Feature, Name, Only};
+use base::{Name, Only};
 use central_core::identities::IdentityCommand;
 use central_core::{Command, ReplicatedState};
 use http::HeaderValue;
@@ -49,7 +49,7 @@ impl MemberSockets {
         let own = members.values().find(|member| member.name == self.name)?;
         let announced = state.identities().admin_addresses.0.get(&self.name);
         // A single gateway has a new port at each start, and no other member that could replace it.
-        if !Feature::AdminAddresses.exists_at(state.level()) || (members.len() == 1 && announced.is_none()) {
+        if members.len() == 1 && announced.is_none() {
             return None;
         }
         let host = state.identities().hosts.get(&self.name).map(|(host, _port)| host.as_str());

@@ -10,26 +10,6 @@ use serde::de::DeserializeOwned;
 use super::error::AdminError;
 use crate::admin::{MAX_BODY_BYTES, MAX_FILES_BODY_BYTES, parse_json};
 
-/// The routes of the first release that take a [`JsonBody`]. It also read their bodies from an array of the fields.
-pub(crate) const ARRAY_BODY_PATHS: [&str; 12] = [
-    "/v1/budgets/{name}/corrections",
-    "/v1/edges/{name}/lost",
-    "/v1/level",
-    "/v1/members",
-    "/v1/members/transfer",
-    "/v1/placement/apply",
-    "/v1/placement/auto",
-    "/v1/regions/{site}/drain",
-    "/v1/regions/{site}/latch",
-    "/v1/regions/{site}/return",
-    "/v1/regions/{site}/shift",
-    "/v1/rollback",
-];
-
-/// Marks a request to one of [`ARRAY_BODY_PATHS`].
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ArrayBodyAllowed;
-
 /// The fully buffered request body.
 #[derive(Debug)]
 pub(crate) struct BufferedBody(pub(crate) Bytes);
@@ -74,9 +54,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     type Rejection = AdminError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, AdminError> {
-        let allows_array = request.extensions().get::<ArrayBodyAllowed>().is_some();
         let BufferedBody(body) = BufferedBody::from_request(request, state).await?;
-        if allows_array { parse_json(&body).map(Self) } else { parse_object(&body).map(Self) }
+        parse_object(&body).map(Self)
     }
 }
 

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::handler::Handler;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
-use axum::{Extension, Router};
 use central_core::access::Permission;
 use http::{Method, StatusCode};
 use runtime::BoxFuture;
@@ -16,7 +16,6 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::error::AdminError;
-use super::extract::{ARRAY_BODY_PATHS, ArrayBodyAllowed};
 use super::signature::{SchemaSource, Signature};
 use crate::admin::AdminState;
 use crate::admin::auth::actor::Actor;
@@ -115,9 +114,8 @@ impl Routes {
         permission: Permission,
         describe: fn(&mut Route),
     ) -> UnnamedRoute<'_> {
-        let allows_array = ARRAY_BODY_PATHS.contains(&path);
         let mut route = Route {
-            handler: if allows_array { handler.route_layer(Extension(ArrayBodyAllowed)) } else { handler },
+            handler,
             method,
             path: path.to_owned(),
             permission,

@@ -8,14 +8,12 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use base::level::FIRST_LEVEL;
 use bytes::Bytes;
 use central_core::access::{Permission, Reach};
-use central_core::catalog::limits::check_change;
 use central_core::objects;
 use central_core::plan::{ChangePlan, ResolvedChange, edit};
 use central_core::yaml::ResolvedSecrets;
-use central_core::{CatalogChange, Command, ReplicatedState};
+use central_core::{CatalogChange, Command};
 use futures_util::future::BoxFuture;
 use http::header::{ETAG, LOCATION};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -168,12 +166,12 @@ impl ObjectWrite {
         }
     }
 
-    /// Refuses a change that the next `apply` would undo. At level 1, files own everything.
-    fn check_owner(&self, current: &Catalog, next: &Catalog, level: u16) -> Result<(), AdminError> {
+    /// Refuses a change that the next `apply` would undo.
+    fn check_owner(&self, current: &Catalog, next: &Catalog) -> Result<(), AdminError> {
         let id = &self.id;
         let is_managed_by_files =
             current.object(id).is_some() && [current, next].iter().all(|one| one.owner(id) == Owner::Files);
-        if self.force || level == FIRST_LEVEL || !is_managed_by_files {
+        if self.force || !is_managed_by_files {
             return Ok(());
         }
         let takeover =
@@ -190,7 +188,7 @@ impl ObjectWrite {
     }
 
     /// All fields of the object that the request asks for.
-    fn wanted_fields(&self, current: &Catalog, level: u16) -> Result<Map<String, Value>, AdminError> {
+    fn wanted_fields(&self, current: &Catalog) -> Result<Map<String, Value>, AdminError> {
         let mut fields = match self.verb {
             Verb::Patch => objects::patched(current, &self.reach, &self.id, &self.fields),
             Verb::Create | Verb::Replace | Verb::Delete => self.fields.clone(),
@@ -199,8 +197,7 @@ impl ObjectWrite {
             let why = "the body names another object than the path; to rename an object, create a new one and delete this one";
             return Err(invalid_name(why.to_owned()));
         }
-        let is_of_api =
-            (self.verb == Verb::Create && level > FIRST_LEVEL) || current.owner(&self.id) == Owner::Api;
+        let is_of_api = self.verb == Verb::Create || current.owner(&self.id) == Owner::Api;
         if is_of_api && fields.get("owner").is_none_or(Value::is_null) {
             fields.insert("owner".to_owned(), Owner::Api.as_str().into());
         }
@@ -260,9 +257,8 @@ impl AdminState {
             outcome.refusal = Some(refusal);
             return Ok(ChangeStep::Unchanged(String::new()));
         }
-        let level = self.consensus.read(ReplicatedState::level);
         let ResolvedChange { mut plan, changes, credentials, next, .. } =
-            self.plan_object(by, write, &current, level).await?;
+            self.plan_object(by, write, &current).await?;
         let credentials = self.new_credentials(&credentials)?;
         plan.credentials = credentials.iter().map(|credential| credential.of.clone()).collect();
         let text = plan.to_string();
@@ -276,7 +272,7 @@ impl AdminState {
             }
             return Ok(ChangeStep::Unchanged(text));
         }
-        write.check_owner(&current, &next, level)?;
+        write.check_owner(&current, &next)?;
         let change = CatalogChange {
             base: current.epoch,
             changes,
@@ -284,7 +280,6 @@ impl AdminState {
             by: by.name.clone(),
             note: write.note.clone(),
         };
-        check_change(&change, level)?;
         *outcome.lock() = Outcome { plan, object, was_proposed: !write.dry_run, refusal: None };
         Ok(if write.dry_run {
             ChangeStep::Unchanged(text)
@@ -299,7 +294,6 @@ impl AdminState {
         by: &Actor,
         write: &ObjectWrite,
         current: &Arc<Catalog>,
-        level: u16,
     ) -> Result<ResolvedChange, AdminError> {
         if write.verb == Verb::Delete {
             let removal = self.removal(by, current, &BTreeSet::from([write.id.clone()])).await?;
@@ -309,7 +303,7 @@ impl AdminState {
             }
             return Ok(removal);
         }
-        let files = vec![objects::file(write.kind, &write.id, write.wanted_fields(current, level)?)];
+        let files = vec![objects::file(write.kind, &write.id, write.wanted_fields(current)?)];
         let secrets = ResolvedSecrets::default();
         let request = ApplyRequest { files, prune: false, note: String::new(), base: None, secrets };
         let request = self.with_vault_secrets(by, request).await?.map_err(invalid)?;

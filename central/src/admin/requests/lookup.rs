@@ -14,7 +14,7 @@ use wire::control::NodeAddr;
 use wire::exchange;
 use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
-use super::{FEATURE, summary, tenant_scope};
+use super::{summary, tenant_scope};
 use crate::admin::auth::tenant_filter;
 use crate::admin::http::error::AdminError;
 use crate::admin::http::extract::PathParams;
@@ -42,7 +42,7 @@ pub(super) async fn show(
 ) -> ApiResult<api::RequestResponse> {
     let request = refusals::parse_request(&request)?;
     let reach = by.grants.reach(Permission::ReadUsage);
-    let _permit = admin.begin_fan_out(FEATURE)?;
+    let _permit = admin.begin_fan_out()?;
     let receipts = read_receipts(&admin, request, &reach).await;
     let is_own = |entry: &&(Name, Receipt)| matches!(entry.1.kind, ReceiptKind::Call | ReceiptKind::Shadow);
     let own = receipts.iter().flatten().find(is_own).cloned();

@@ -180,15 +180,6 @@ fn a_busy_hosted_model_needs_no_replicas() {
     assert_eq!(only(&mesh, Kind::ProviderFailing).id, id);
 }
 
-#[test]
-fn failures_at_an_edge_below_level_4_are_found_in_its_traffic() {
-    let mut mesh = running_mesh();
-    for _report in 0..3 {
-        observe(&mut mesh, "us-1", |seen| seen.targets.0 = None);
-    }
-    assert_eq!(only(&mesh, Kind::ModelFailing).subject, "large");
-}
-
 #[track_caller]
 fn only(mesh: &MeshSnapshot, kind: Kind) -> AttentionItem {
     let mut all = lasting(mesh);

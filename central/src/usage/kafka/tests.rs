@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use base::Feature;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use kafka_protocol::records::RecordBatchDecoder;
 use runtime::{AbortOnDrop, ByteStream, Lock};
@@ -163,7 +162,6 @@ async fn every_receipt_arrives_under_one_id_despite_failures_and_new_leaders() {
     let node = SingleNode::new().await;
     let (consensus, usage, _writing) = node.start().await;
     let (broker, config, _accepting) = start_broker(&node.host).await;
-    consensus.propose(Command::RaiseLevel { to: Feature::Events.first_level() }).await.unwrap();
     bill(consensus.clone(), edge(), 10, 200).await;
     usage.flush(None).await.unwrap();
     broker.lock().faults = [Fault::Refused, Fault::ResponseLost, Fault::Omitted].into();

@@ -269,22 +269,3 @@ async fn the_rollback_of_a_wildcard_gives_its_models_the_restored_audience() {
     drop(admin);
     world.stop().await;
 }
-
-#[tokio::test]
-async fn at_level_1_a_rollback_that_would_restore_a_replaced_secret_is_refused() {
-    let world = TestMesh::upgraded_from_level_1().await;
-    drop(world.edge("new", 1, None).await);
-    let mut caller = Caller::new(&world, "op");
-    for secret in ["sk-0123456789abcdef0123456789", "sk-9876543210abcdef9876543210"] {
-        let file = format!("keys: [{{name: k, secret: {secret}}}]");
-        assert_response(caller.post("/v1/apply", files(&file)).await, 200, "key k", &file);
-    }
-    assert_response(
-        caller.post("/v1/rollback", json!({"to": 1})).await,
-        409,
-        "replaced secret of key k",
-        "rollback",
-    );
-    drop(caller);
-    world.stop().await;
-}

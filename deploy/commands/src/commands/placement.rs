@@ -119,12 +119,9 @@ async fn wait(admin: &AdminClient) -> Result<PlacementResponse, CliError> {
 
 /// The reasons why a rollout cannot finish. A slow load is none, nor is a failed start that another node makes up for.
 fn blockers(now: &PlacementResponse) -> Vec<String> {
-    // Release 0.3 reports no inventory, and does not say whether a failure will last.
     // On Kubernetes, a problem other than a failed start is a pod that cannot run.
     let mut blockers = status::region_problems(now, |fleet| {
-        fleet.inventory.is_empty()
-            || (*fleet.mode == AllocationMode::Totals
-                && fleet.models.values().all(|model| model.failure.is_none()))
+        *fleet.mode == AllocationMode::Totals && fleet.models.values().all(|model| model.failure.is_none())
     });
     blockers.retain(|why| !why.contains(POD_IN_PREPARATION));
     if !now.models.iter().any(|(name, model)| is_progressing(now, name, model)) {

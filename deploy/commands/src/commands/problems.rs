@@ -82,7 +82,7 @@ pub(crate) fn details(item: &AttentionItem) -> Vec<String> {
 pub(crate) mod tests {
     use super::*;
 
-    /// An item with only the fields of release 0.3.
+    /// An item with only its required fields.
     pub(crate) fn item(severity: &str, kind: &str) -> AttentionItem {
         let item = serde_json::json!({
             "severity": severity, "kind": kind, "subject": "p", "message": "It fails.", "fix": "Wait.",

@@ -42,26 +42,18 @@ struct Drain<'a> {
 pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool, history: bool) -> CliResult {
     let mut status: StatusResponse = admin.get("/v1/status").await?;
     let sites = admin.get::<RegionsResponse>("/v1/regions").await.map(|all| all.sites).unwrap_or_default();
-    let list = match problems::fetch(admin, history).await {
-        Err(error) if history => return Err(error),
-        // The first release has no list.
-        listed => listed.ok(),
-    };
-    if let Some(list) = &list {
-        status.problems.clone_from(&list.problems);
-    }
-    let closed = list.as_ref().filter(|_list| history).map(|list| list.closed.as_slice());
+    let list = problems::fetch(admin, history).await?;
+    status.problems.clone_from(&list.problems);
+    let closed = history.then_some(list.closed.as_slice());
     if as_json {
         return super::print_json(&StatusReport { status: &status, drains: drains(&sites), closed });
     }
-    if let Some(list) = &list {
-        problems::print_open(list);
-        if closed.is_some_and(<[AttentionItem]>::is_empty) {
-            out::line("no problem closed in the past week");
-        }
-        list.closed.iter().for_each(problems::print);
-        out::line("");
+    problems::print_open(&list);
+    if closed.is_some_and(<[AttentionItem]>::is_empty) {
+        out::line("no problem closed in the past week");
     }
+    list.closed.iter().for_each(problems::print);
+    out::line("");
     print_state(status, &sites, all);
     Ok(())
 }

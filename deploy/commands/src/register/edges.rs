@@ -25,7 +25,7 @@ pub(super) struct EdgeError {
 }
 
 impl EdgeError {
-    /// Whether the same request will always fail. `not_found` comes from a URL with a wrong path, or from an old edge.
+    /// Whether the same request will always fail. `not_found` comes from a URL with a wrong path.
     pub(super) fn is_permanent(&self) -> bool {
         ["invalid_api_key", "missing_api_key", "forbidden", "invalid_request", "body_too_large", "not_found"]
             .contains(&self.code.as_str())

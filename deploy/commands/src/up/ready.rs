@@ -14,7 +14,6 @@ use wire::catalog::network::ProxyChoice;
 
 use super::files::GeneratedFiles;
 use super::layout::LocalMeshLayout;
-use super::{traffic, wan};
 use crate::client::AdminClient;
 use crate::commands::{catalog, console};
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -38,7 +37,7 @@ pub(super) async fn wait(
     let nodes: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
     let admin = AdminClient::new(host, &nodes, &credentials)?;
     let ready = async {
-        with_progress(host, "central to elect a leader", apply(host, &admin, layout, generated)).await?;
+        with_progress(host, "central to elect a leader", apply(host, &admin, generated)).await?;
         for edge in &layout.edges {
             let edges = layout.edges.iter().map(|other| &other.name).filter(|other| **other != edge.name);
             let others: Vec<_> = edges.chain(layout.centrals.iter().map(|central| &central.name)).collect();
@@ -77,27 +76,15 @@ async fn with_progress<T>(host: &Host, awaited: &str, work: impl Future<Output =
 }
 
 /// Applies the demo catalog as soon as central has a leader.
-async fn apply(
-    host: &Host,
-    admin: &AdminClient,
-    layout: &LocalMeshLayout,
-    generated: &GeneratedFiles,
-) -> CliResult {
-    let mut text = generated.catalog.clone();
-    let regions = wan::regions_document(&layout.regions);
+async fn apply(host: &Host, admin: &AdminClient, generated: &GeneratedFiles) -> CliResult {
     loop {
-        match catalog::apply_text(admin, "demo.yaml", &text).await {
+        match catalog::apply_text(admin, "demo.yaml", &generated.catalog).await {
             Err(failure) if failure.has_reason(ExitReason::Unreachable) => host.sleep(POLL_INTERVAL).await,
-            // A mesh that was saved at format level 1 cannot store regions, owners and policies.
-            Err(_refused) if text.contains(&regions) => {
-                text = traffic::at_first_level(&text.replace(&regions, ""));
-            }
             done => return done,
         }
     }
 }
 
-/// `None` for a saved mesh that is still at format level 1.
 async fn console_link(host: &Host, admin: &AdminClient) -> Option<String> {
     loop {
         match console::startup_link(admin).await {

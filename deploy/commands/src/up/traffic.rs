@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 
 use super::layout::LocalMeshLayout;
 use crate::probe;
-pub(super) use customers::{at_first_level, catalog};
+pub(super) use customers::catalog;
 
 /// Requests in progress per region. Further ones are skipped, so a slow mesh builds no backlog.
 const MAX_IN_FLIGHT: usize = 256;

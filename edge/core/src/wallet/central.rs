@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use base::{Amount, BudgetId, Feature, Incarnation, Mono, WindowId};
+use base::{Amount, BudgetId, Incarnation, Mono, WindowId};
 use wire::catalog::MIN_CREDIT_LIFETIME;
 use wire::control::Welcome;
 use wire::ledger::{CreditGrants, CreditReport, FinalReport};
@@ -73,7 +73,7 @@ impl Wallet {
         if self.current == Some(incarnation) || self.last >= Some(incarnation) {
             return;
         }
-        self.remember_standing_credit(welcome.level);
+        self.remember_standing_credit();
         self.idle.note_changed(self.settings.ids());
         self.end_current();
         (self.current, self.adopted) = (Some(incarnation), false);
@@ -319,15 +319,12 @@ impl Wallet {
         records
     }
 
-    /// Remembers the unspent credit of the current incarnation, which is about to end. `level` is the mesh's.
+    /// Remembers the unspent credit of the current incarnation, which is about to end.
     ///
     /// Credit belongs to an incarnation, so a restart returns all of it. The wallet requests each account's amount again under
     /// the new one, without waiting for a call. The amounts only size requests: central grants them like any others, and they
     /// are bounded by the same share of what remains of the budget.
-    pub(super) fn remember_standing_credit(&mut self, level: u16) {
-        if !Feature::StandingCredit.exists_at(level) {
-            return self.renewals.clear();
-        }
+    pub(super) fn remember_standing_credit(&mut self) {
         let unspent = self.budgets.iter().map(|(id, line)| (*id, line.unspent()));
         self.renewals.extend(unspent.filter(|(_id, amount)| *amount > Amount::ZERO));
     }

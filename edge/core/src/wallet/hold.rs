@@ -57,7 +57,7 @@ mod tests {
         grant(&mut wallet, ONE, 10);
         let mut call = held(&mut wallet, &[(ONE, Amount(5))]);
         assert_eq!(wallet.settle(call.split_off(|_all| true), &[]).incarnation, Some(FIRST));
-        wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(2) });
+        wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: Incarnation(2) });
         assert_eq!(wallet.settle(call, &[]).incarnation, Some(Incarnation(2)));
     }
 }

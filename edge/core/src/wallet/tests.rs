@@ -166,7 +166,7 @@ fn an_ask_that_nobody_answered_is_told_again_though_nobody_wants_credit_any_more
     // Central grants, but the reply is lost with the session. The call gives up and no other arrives.
     assert!(wallet.cancel_wait(id).is_some());
     wallet.detached();
-    wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
+    wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: FIRST });
     let idle = START + Duration::from_secs(10);
     wallet.tick(idle);
     let told = wallet.report(idle).unwrap();
@@ -216,7 +216,7 @@ fn an_ask_is_told_until_central_heard_it_though_it_answered_an_earlier_one() {
 fn nothing_is_told_before_the_journal_knows_that_the_incarnation_began() {
     let mut wallet = Wallet::new(RecoveredJournal::default());
     wallet.install(&budgets());
-    wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
+    wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: FIRST });
     assert!(matches!(wallet.request_hold(&[(ONE, Amount(5))], START), HoldDecision::Wait { .. }));
     assert_eq!(wallet.report(START), None);
     flush(&mut wallet);
@@ -283,7 +283,7 @@ fn while_central_is_silent_a_soft_budget_is_overdrawn_only_so_far() {
     assert_eq!(refused.reason, HoldRejectReason::Unavailable);
     drop(held(&mut wallet, &[(ONE, Amount(4))]));
     assert!(matches!(wallet.request_hold(&[(ONE, Amount(1))], later), HoldDecision::Rejected(_)));
-    wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
+    wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: FIRST });
     drop(held(&mut wallet, &[(ONE, Amount(50))]));
     // A strict budget on the same call is enforced as usual.
     assert!(matches!(
@@ -487,7 +487,7 @@ fn after_a_crash_everything_below_the_ceiling_counts_as_spent() {
 
     // If central had assigned a new incarnation, the old one's final report would state its ceiling.
     let mut registered = Wallet::new(RecoveredJournal::read(journal));
-    registered.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(2) });
+    registered.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: Incarnation(2) });
     assert!(registered.final_reports().is_empty(), "the new incarnation is not durable yet");
     flush(&mut registered);
     assert_eq!(registered.final_reports()[0].rows, [(ONE, WindowId(0), ceiling.unwrap())]);
@@ -506,7 +506,7 @@ fn a_process_that_ends_in_good_order_is_charged_only_what_it_spent() {
     assert!(!matches!(wallet.request_hold(&[(ONE, Amount(1))], START), HoldDecision::Granted(_)));
 
     let mut again = Wallet::new(RecoveredJournal::read(journal));
-    again.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(2) });
+    again.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: Incarnation(2) });
     flush(&mut again);
     assert_eq!(again.final_reports()[0].rows, [(ONE, WindowId(0), Amount(3))]);
 }
@@ -553,7 +553,7 @@ fn calls_that_queue_behind_one_budget_leave_the_credit_of_a_shared_one_to_others
 pub(super) fn wallet() -> Wallet {
     let mut wallet = Wallet::new(RecoveredJournal::default());
     wallet.install(&budgets());
-    wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
+    wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: FIRST });
     flush(&mut wallet);
     wallet
 }

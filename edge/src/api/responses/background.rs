@@ -152,9 +152,7 @@ impl ResponseQuery<'_> {
     async fn locator(&self, number: u32) -> Result<Locator, LookupError> {
         let mut lookup = self.lookup();
         let id = locator_id(self.id, number);
-        if self.endpoint.edge.host.formats().supports(Feature::BackgroundResponses) {
-            lookup.find(vec![id.clone()]).await?;
-        }
+        lookup.find(vec![id.clone()]).await?;
         let locator = lookup.response(&id)?;
         let runner = locator.runner.as_deref().cloned().ok_or(LookupError::NotFound)?;
         Ok(Locator { number, runner, created: locator.created })
@@ -166,12 +164,11 @@ impl ResponseQuery<'_> {
         locator: &mut Locator,
         action: BackgroundAction,
     ) -> Result<ResponseBody, Rejection> {
-        let may_move = self.endpoint.edge.host.formats().supports(Feature::BackgroundResumption);
         loop {
             let next = locator.number + 1;
             let is_outdated = self.has(&locator_id(self.id, next));
             let answer = if is_outdated { Err(moving()) } else { self.ask(locator, action).await };
-            if !may_move || !answer.as_ref().is_err_and(is_absent) {
+            if !answer.as_ref().is_err_and(is_absent) {
                 return answer;
             }
             *locator = match self.locator(next).await {

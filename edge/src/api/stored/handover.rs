@@ -150,13 +150,12 @@ fn may_move(residency: Option<Residency>, from: &RegionName, to: &RegionName) ->
 /// time of the drain to themselves.
 fn candidates(objects: &StoredObjects, key: &str) -> Vec<NodeAddr> {
     let edge = &objects.edge;
-    let formats = edge.host.formats();
-    if !formats.supports(Feature::Handover) || base::mutant!(HandoverSkipped) {
+    if base::mutant!(HandoverSkipped) {
         return Vec::new();
     }
     let mut all = edge.responses.peers.siblings(key);
     let is_due = all.is_empty() || objects.drained.subscribe().is_requested();
-    if is_due && objects.is_stop_final() && formats.supports(Feature::ObjectRetention) {
+    if is_due && objects.is_stop_final() && edge.host.formats().supports(Feature::ObjectRetention) {
         all.extend(edge.responses.peers.listed().into_iter().filter(|one| one.region != edge.node.region));
     }
     all

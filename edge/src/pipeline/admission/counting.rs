@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Feature, Tokens};
+use base::Tokens;
 use bytes::Bytes;
 use dialect::count::CountEndpoint;
 use edge_core::plan::ModelCandidate;
@@ -41,7 +41,6 @@ impl Admission {
         route: &CallRoute,
         payer: &PayingBudget,
     ) -> Option<()> {
-        self.node.host.formats().supports(Feature::ProviderCounts).then_some(())?;
         let first = route.first(&self.view.load(), &[]);
         let candidate = &first.filter(|first| payer.pays_for(first.index))?;
         let endpoint = call.count_endpoint(&candidate.model)?;

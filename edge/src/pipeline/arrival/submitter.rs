@@ -1,12 +1,11 @@
 //! The stored fields of the request that created a batch or a suspended response, so that its calls are attributed and routed
 //! as that request would be.
 
-use base::{Feature, UserHash};
+use base::UserHash;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use percent_encoding::percent_decode_str;
 use rules::MapVariable;
-use runtime::Host;
 
 use crate::identity::Caller;
 use crate::ingress::idempotency_key::IDEMPOTENCY_KEY;
@@ -20,17 +19,14 @@ const USER_HASH: &str = ":user";
 /// The client's country, scenario and hashed end user, and the headers and query parameters that rules read. Others
 /// may hold secrets, and are not stored.
 pub(crate) fn describe(
-    host: &Host,
     uri: &Uri,
     sent: &HeaderMap,
     location: ClientLocation,
     caller: &Caller,
 ) -> Vec<(String, Vec<u8>)> {
     let is_read = |map, key: &str| caller.rules().reads_entry(map, key);
-    let hashes_user = host.formats().supports(Feature::BatchUserHashes);
     let kept = sent.iter().filter(|(name, _value)| {
         name.as_str() == headers::SCENARIO
-            || (name.as_str() == headers::USER && !hashes_user)
             || (**name != IDEMPOTENCY_KEY && is_read(MapVariable::Headers, name.as_str()))
     });
     let mut fields: Vec<_> =

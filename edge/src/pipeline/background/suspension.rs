@@ -111,7 +111,7 @@ impl Suspension {
         // Otherwise the response gets the time of the drain: its stream would break, or only this edge could resume it.
         let is_unnoticed = service.store.bucket.is_some() && mode == BackgroundMode::Polled;
         let location = arrival.connection.location;
-        let mut fields = submitter::describe(&node.host, &arrival.uri, &arrival.headers, location, caller);
+        let mut fields = submitter::describe(&arrival.uri, &arrival.headers, location, caller);
         fields.extend(ingress::tags::as_header(&arrival.attribution.tags));
         fields.push((KEY_NAME.to_owned(), caller.principal().key.as_str().into()));
         let is_stored = body.is_some();
@@ -150,11 +150,7 @@ impl Suspension {
     ) -> io::Result<()> {
         let node = &self.service.store.node;
         let host = &node.host;
-        let jobs = self
-            .service
-            .saved
-            .as_ref()
-            .filter(|_jobs| host.formats().supports(Feature::BackgroundResumption));
+        let jobs = self.service.saved.as_ref();
         let unsaved = self.unsaved.lock().take();
         let target = self.target.lock().take();
         let (Some(jobs), Some((mut request, fields)), Some((model, copy))) = (jobs, unsaved, target) else {

@@ -16,9 +16,7 @@ pub(crate) struct Continuation {
 }
 
 impl ParsedCall {
-    pub(crate) fn set_continuation(&mut self, mut continuation: Continuation) {
-        // It is sent only where the expanded call would pass through.
-        continuation.call.native_responses = true;
+    pub(crate) fn set_continuation(&mut self, continuation: Continuation) {
         self.continuation = Some(Box::new(continuation));
     }
 

@@ -42,7 +42,7 @@ impl ParsedCall {
     /// Notes the models whose replicas have the client's API. An edge observes only the replicas of its region.
     pub(crate) fn detect_apis(&mut self, node: &NodeContext, route: &ResolvedRoute, priority: Priority) {
         let dialect = match self.form.api {
-            ClientApi::Responses if self.native_responses && !self.is_compaction() => Dialect::Responses,
+            ClientApi::Responses if !self.is_compaction() => Dialect::Responses,
             // The engines' Messages API has no priority.
             ClientApi::Anthropic
                 if priority == Priority::Interactive && self.json.get("priority").is_none() =>

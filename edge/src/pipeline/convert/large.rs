@@ -106,13 +106,11 @@ impl ParsedCall {
         &mut self,
         host: &'a Host,
         routes: &RouteTable,
-        native_responses: bool,
     ) -> Option<BoxFuture<'a, ()>> {
         if self.operation == Operation::Chat && self.json.body().len() >= MIN_ELIDED_BYTES {
             self.set_nonce(host.random_u64());
         }
         let foreign = Arc::clone(self.foreign.as_ref().filter(|_foreign| self.is_slow_to_convert())?);
-        self.native_responses = native_responses;
         if self.has_own_api(routes.find(routes.resolve(&self.scanned.model))) {
             return None;
         }
@@ -206,7 +204,6 @@ impl ParsedCall {
             continuation,
             nonce: self.nonce,
             disabled_features: self.disabled_features.clone(),
-            native_responses: self.native_responses,
             has_lost_tools: self.has_lost_tools,
             has_several_issuers: self.has_several_issuers,
             rule_outcome: self.rule_outcome.clone(),

@@ -203,7 +203,7 @@ impl ParsedCall {
         let policy = Arc::clone(&model.policy);
         let is_grpc = model.dialect.is_grpc();
         let tensors = TensorTranslator { policy, is_grpc, transcript, json_length: None };
-        let target = egress::target_of(model.dialect, false);
+        let target = egress::target_of(model.dialect);
         outbound.translation = Some(
             ResponseTranslator::of(target, arrival, self, VectorEncoding::default()).with_tensors(tensors),
         );

@@ -35,8 +35,7 @@ impl ParsedCall {
             call.disabled_features.clone_from(&self.disabled_features);
             call.flex_providers.clone_from(&self.flex_providers);
             call.rule_outcome.clone_from(&self.rule_outcome);
-            (call.native_responses, call.has_several_issuers) =
-                (self.native_responses, self.has_several_issuers);
+            call.has_several_issuers = self.has_several_issuers;
         }
     }
 }

@@ -347,7 +347,7 @@ pub(super) fn write_call(
     let max_output = model.output_cap.map(|most| most.0);
     let body = match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
         Some(adapter) => adapter.write_call(&call, &mut losses),
-        None => egress::target_of(model.dialect, true).write_call(&call, max_output, &mut losses),
+        None => egress::target_of(model.dialect).write_call(&call, max_output, &mut losses),
     }?;
     let is_json_by_instruction = wants_json && call.format == canon::ResponseFormat::Text;
     Ok(SerializedCall { names, is_json_by_instruction, ..SerializedCall::new(Bytes::from(body), losses) })
@@ -364,7 +364,7 @@ pub(super) fn write_embed(
     }
     match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
         Some(adapter) => adapter.write_embeddings_call(embed, losses),
-        None => egress::target_of(model.dialect, true).write_embeddings_call(embed, losses),
+        None => egress::target_of(model.dialect).write_embeddings_call(embed, losses),
     }
 }
 
@@ -489,8 +489,7 @@ mod tests {
         ] {
             let mut target = CallTarget::default();
             target.form.api = api;
-            let call =
-                ParsedCall { native_responses: true, ..read(&target, body.to_string().into()).unwrap() };
+            let call = read(&target, body.to_string().into()).unwrap();
             let fallback = fixtures::model("m", "http://127.0.0.1:1");
             assert!(call.size(&fallback).input.unwrap().0 > 6_000, "{api:?}");
             let model = Model { dialect, ..fallback };

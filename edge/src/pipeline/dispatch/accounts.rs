@@ -109,7 +109,7 @@ impl ExpectedAccount {
             && let Some(tag) =
                 route.account_tag(&open.caller, call, &attempt.candidate, open.attempts.provider_key.as_ref())
         {
-            let target = egress::target_of(attempt.candidate.model.dialect, open.arrival.native_responses);
+            let target = egress::target_of(attempt.candidate.model.dialect);
             let translator = translation
                 .take()
                 .unwrap_or_else(|| ResponseTranslator::verbatim(target, &open.arrival, call));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Feature, Role};
+use base::Role;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::{FrameReceiver, FrameSender, MeshConnection};
@@ -54,9 +54,6 @@ impl Dispatcher {
 
     /// The connections to the siblings that respond.
     pub(crate) fn sibling_connections(&self, edge: &NodeContext) -> Vec<MeshConnection> {
-        if !edge.host.formats().supports(Feature::Siblings) {
-            return Vec::new();
-        }
         let nodes = edge.snapshots.nodes();
         let siblings = nodes
             .iter()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Code, Feature};
+use base::Code;
 use content::{ContentError, Place, RuleScanner};
 use telemetry::record::{GuardrailRecord, GuardrailResult, GuardrailStage};
 
@@ -48,12 +48,7 @@ impl CallPolicy {
     /// Records that a check left `parts` unread.
     pub(super) fn record_unread(&self, check: (&CompiledGuardrail, GuardrailStage), parts: u64) {
         if parts > 0 {
-            let is_known = self.services.node.host.formats().supports(Feature::UnreadResults);
-            self.record(
-                check,
-                if is_known { GuardrailResult::Unread } else { GuardrailResult::Observed },
-                [(UNREAD, parts)],
-            );
+            self.record(check, GuardrailResult::Unread, [(UNREAD, parts)]);
         }
     }
 

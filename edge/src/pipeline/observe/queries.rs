@@ -23,8 +23,7 @@ impl CallReporter {
         mesh::serve(&exchange::REQUESTS, sender, receiver, handle).await
     }
 
-    /// Serves central's lookup of one request: first its refusal, then its record in the failure log as JSON. Central nodes
-    /// of the first release read only the refusal.
+    /// Serves central's lookup of one request: first its refusal, then its record in the failure log as JSON.
     pub(crate) async fn serve_lookup(
         self: Arc<Self>,
         mut sender: FrameSender,

@@ -4,10 +4,8 @@
 //! to this caller, or if an operator has granted it. An unknown id is refused, so losing a record never opens an object
 //! to others.
 
-use base::Feature;
-use dialect::ClientApi;
 use dialect::canon::ConversionError;
-use dialect::view::ids::{MAX_IDS, RequestIds, is_bucket_url};
+use dialect::view::ids::{MAX_IDS, RequestIds};
 
 use crate::identity::Caller;
 use crate::pipeline::convert::ParsedCall;
@@ -68,15 +66,11 @@ pub(super) async fn check(
     let mut lookup = Lookup::new(store, caller);
     lookup.find(others.clone()).await?;
     others.retain(|id| lookup.get(id).is_none());
-    // Grants cannot be configured below this level, so the ids that have always been passed on still are.
-    let lacks_grants = !store.node.host.formats().supports(Feature::ProviderGrants);
-    let is_passed = |id: &str| lacks_grants && (call.form().api != ClientApi::Responses || is_bucket_url(id));
-    if let Some(unknown) = others.iter().find(|id| !is_passed(id)) {
+    if let Some(unknown) = others.first() {
         let missing = lookup.missing();
         return Err(if missing == LookupError::NotFound { refuse(unknown) } else { missing.into() });
     }
-    others.extend(granted.iter().cloned());
-    if let Some(foreign) = lookup.foreign(&others, |id| storage.names(id)).await? {
+    if let Some(foreign) = lookup.foreign(&granted, |id| storage.names(id)).await? {
         return Err(refuse(&foreign));
     }
     // The ids may be granted at different models.

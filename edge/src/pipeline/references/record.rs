@@ -276,7 +276,7 @@ impl ResponseRecorder {
     }
 
     fn store(&self, ids: Vec<String>, turn: Option<StoredTurn>, copy: Option<UpstreamCopy>) {
-        let owner = self.store.stored_owner(&self.caller.owner());
+        let owner = Some(self.caller.owner());
         let expansion = self.expansion.as_ref().filter(|_expansion| owner.is_some());
         self.unsaved.lock().push(Arc::new(StoreRecord {
             tenant: self.caller.principal().tenant.clone(),

@@ -26,7 +26,7 @@ impl ClosingEvents {
     pub(super) fn of(account: &CallState) -> Self {
         let awaited = account.view().and_then(|open| {
             let (attempt, _bound) = open.attempts.last.as_ref().filter(|_| open.expects_usage)?;
-            let target = egress::target_of(attempt.candidate.model.dialect, open.arrival.native_responses);
+            let target = egress::target_of(attempt.candidate.model.dialect);
             Some((target, open.arrival.target.form.api))
         });
         Self { awaited, ..Self::default() }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Name, RegionName, Role};
+use base::{Name, RegionName, Role};
 use edge_core::plan::Detour;
 use mesh::PeerLinks;
 use runtime::{AbortOnDrop, Host, StopToken};
@@ -35,23 +35,21 @@ pub(crate) async fn maintain(router: Arc<Router>, links: PeerLinks, stop: StopTo
     let mut pingers: BTreeMap<Detour, AbortOnDrop<()>> = BTreeMap::new();
     let _early_stop = host.timeout(STARTUP_DELAY, stop.requested()).await;
     while !stop.is_requested() {
-        if host.formats().supports(Feature::Detours) {
-            let silent = Arc::clone(&silences.borrow_and_update());
-            let mut reachable = links.rtts();
-            reachable.retain(|(node, _)| !silent.contains(node));
-            let wanted = candidates(&router.node.snapshots.nodes(), &router.node.region, reachable);
-            pingers.retain(|detour, _| wanted.contains(detour));
-            view.detours.send_if_modified(|working| {
-                let before = working.len();
-                working.retain(|detour, _| wanted.contains(detour));
-                working.len() < before
+        let silent = Arc::clone(&silences.borrow_and_update());
+        let mut reachable = links.rtts();
+        reachable.retain(|(node, _)| !silent.contains(node));
+        let wanted = candidates(&router.node.snapshots.nodes(), &router.node.region, reachable);
+        pingers.retain(|detour, _| wanted.contains(detour));
+        view.detours.send_if_modified(|working| {
+            let before = working.len();
+            working.retain(|detour, _| wanted.contains(detour));
+            working.len() < before
+        });
+        for detour in wanted {
+            pingers.entry(detour).or_insert_with_key(|detour| {
+                host.spawn("detour", ping(host.clone(), links.clone(), view.clone(), detour.clone()))
+                    .abort_on_drop()
             });
-            for detour in wanted {
-                pingers.entry(detour).or_insert_with_key(|detour| {
-                    host.spawn("detour", ping(host.clone(), links.clone(), view.clone(), detour.clone()))
-                        .abort_on_drop()
-                });
-            }
         }
         let _changed_or_due = host.timeout(CHECK_INTERVAL, silences.changed()).await;
     }

@@ -5,7 +5,7 @@
 //! repair removes it. A compaction cannot be removed, so the call goes on to the accounts that have not rejected it,
 //! which also finds the issuer of one without a tag.
 
-use base::{Feature, Name};
+use base::Name;
 use dialect::history::AccountTag;
 use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
@@ -24,7 +24,6 @@ const MAX_REFUSALS: usize = 16;
 pub(super) struct IssuerState {
     /// Whether any model of the route shares its signatures with another account.
     has_several_accounts: bool,
-    may_tag: bool,
     issuer: Option<AccountTag>,
     /// The index of each model and the key that has rejected the call's compaction.
     refusals: Vec<(usize, Option<Name>)>,
@@ -33,14 +32,13 @@ pub(super) struct IssuerState {
 impl IssuerState {
     pub(super) fn of(
         route: &ResolvedRoute,
-        RoutingContext { router, caller, call, .. }: &RoutingContext<'_>,
+        RoutingContext { caller, call, .. }: &RoutingContext<'_>,
     ) -> Self {
         if !route.candidates().any(|candidate| has_other_accounts(route, caller, call, candidate)) {
             return Self::default();
         }
         Self {
             has_several_accounts: true,
-            may_tag: router.node.host.formats().supports(Feature::IssuerTags),
             issuer: AccountTag::latest(call.client_body()),
             refusals: Vec::new(),
         }
@@ -112,8 +110,8 @@ impl CallRoute {
         candidate: &ModelCandidate,
         key: Option<&Name>,
     ) -> Option<AccountTag> {
-        let is_needed =
-            self.issuers.may_tag && has_other_accounts(&self.resolved_route, caller, call, candidate);
+        let is_needed = self.issuers.has_several_accounts
+            && has_other_accounts(&self.resolved_route, caller, call, candidate);
         is_needed.then(|| tag(candidate, key.map_or(DEFAULT_KEY, Name::as_str))).flatten()
     }
 
@@ -133,7 +131,6 @@ impl CallRoute {
         {
             return None;
         }
-        // A relay below level 3 ignores exclusions, and takes its keys in turn.
         issuers.refusals.push(refusal);
         let refusing = issuers.refusing_keys(candidate);
         Some(provider_keys(caller, candidate).iter().any(|key| !refusing.contains(&key.name)))

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Code, Feature};
 use edge_core::plan::ModelRole;
-use wire::catalog::Operation;
 use wire::catalog::policy::provider_tools::ProviderTool;
 
 use crate::budget::Budgets;
@@ -56,10 +54,6 @@ impl Router {
         request: &mut CallRequest,
         mut call: Box<ParsedCall>,
     ) -> Result<Box<ParsedCall>, Rejection> {
-        // Older central nodes could not read the receipt.
-        if call.operation() == Operation::Extension && !self.node.host.formats().supports(Feature::Engines) {
-            return Err(Rejection::new(Code::NotFound, Feature::Engines.upgrade_message("This path")));
-        }
         call.measure_audio(&self.node, request.caller.snapshot().catalog()).await?;
         // Agents offer web search unasked and work without it, so it is removed where another tool would be refused.
         if !destination::may_use_tool(&request.caller, ProviderTool::Web)
@@ -68,14 +62,12 @@ impl Router {
             call = call.without_tools(&self.node, request, ProviderTool::Web).await?;
         }
         let mut call = rules::apply(self, request, call).await?;
-        let CallRequest { arrival, caller, details } = request;
+        let CallRequest { caller, details, .. } = request;
         details.rule = call.rule().cloned();
-        if let Some(parsing) =
-            call.prepare_conversion(&self.node.host, caller.routes(), arrival.native_responses)
-        {
+        if let Some(parsing) = call.prepare_conversion(&self.node.host, caller.routes()) {
             parsing.await;
         }
-        call.resolve(caller.routes(), arrival.native_responses, rollouts::with_canaries)?;
+        call.resolve(caller.routes(), rollouts::with_canaries)?;
         (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
         Ok(call)
     }

@@ -153,7 +153,7 @@ impl OpenCall {
     fn output_since(&self, partial: &Usage, tail: &CallTail, calibration: &Calibration) -> Tokens {
         let empty = OutputText::new(None);
         let text = self.billing.output.as_ref().unwrap_or(&empty);
-        // A mesh at level 1 does not carry the number. Anthropic's API reports only before and after all text.
+        // Anthropic's API reports only before and after all text.
         let assumed = if self.dialect() == Some(Dialect::Anthropic) { text.bytes() } else { 0 };
         let unreported = tail.unreported_bytes.0.unwrap_or(assumed).min(partial.output.0);
         Tokens(partial.output.0 - unreported).saturating_add(text.tokens_of(unreported, calibration))

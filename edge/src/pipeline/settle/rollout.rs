@@ -86,7 +86,7 @@ impl OpenCall {
         let Some((attempt, _)) = self.attempts.last.as_ref().filter(|_| self.rollout.is_some()) else {
             return;
         };
-        let api = egress::target_of(attempt.candidate.model.dialect, self.arrival.native_responses);
+        let api = egress::target_of(attempt.candidate.model.dialect);
         if let Some(answer) = self.rollout_answer() {
             answer.add_events(api, events);
         }

@@ -45,7 +45,7 @@ impl ResponseStore {
                 created: own.as_ref().map_or(now, |record| record.created.max(now)),
                 ids: vec![format!("{PREFIX}{id}")],
                 turn: None,
-                owner: self.stored_owner(owner).into(),
+                owner: Some(owner.clone()).into(),
                 confinements: Vec::new().into(),
                 runner: None.into(),
                 copy: None.into(),

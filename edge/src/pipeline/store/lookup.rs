@@ -296,11 +296,9 @@ impl<'a> Lookup<'a> {
         if !existed {
             return Err(*replies.failures().next().unwrap_or(&LookupError::NotFound));
         }
-        if store.node.host.formats().supports(Feature::SharedResponses) {
-            let mut missed_by = store.peers.unlisted();
-            missed_by.extend(replies.failed.iter().map(|(edge, _error)| edge.name.clone()));
-            store.missed_deletions.lock().add(owner, id, missed_by);
-        }
+        let mut missed_by = store.peers.unlisted();
+        missed_by.extend(replies.failed.iter().map(|(edge, _error)| edge.name.clone()));
+        store.missed_deletions.lock().add(owner, id, missed_by);
         self.record_hit(charge);
         Ok(())
     }

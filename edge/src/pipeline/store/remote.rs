@@ -1,4 +1,4 @@
-//! Requests between the response stores of edges. They need format level 2; below it, each edge is on its own.
+//! Requests between the response stores of edges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -41,9 +41,7 @@ impl<'a> Replies<'a> {
         let has_content = !is_deletion && !matches!(query, StoreQuery::Head(_));
         let residency = if has_content { &requester.residency } else { &requester.tenant_residency };
         let mut edges = store.peers.listed();
-        edges.retain(|edge| {
-            store.node.host.formats().supports(Feature::SharedResponses) && residency.allows(&edge.region)
-        });
+        edges.retain(|edge| residency.allows(&edge.region));
         if !is_deletion {
             skip_redundant(store, &mut edges);
         }
@@ -184,13 +182,7 @@ pub(crate) async fn serve(
     // Two edges that start together must not wait for each other's deletions.
     let is_catching_up = matches!(request.query, StoreQuery::Deletions(_));
     store.reach(if is_catching_up { Stage::Loaded } else { Stage::Current }).await;
-    let mut answer = Box::pin(answer(store, peer, request)).await.map_err(|_disk| MeshError::Reset)?;
-    // An edge of an earlier level can learn of a bucket's failure only as this edge's.
-    if !store.node.host.formats().supports(Feature::BucketStatus)
-        && answer.bucket_answered.0.take() == Some(false)
-    {
-        return Err(MeshError::Reset);
-    }
+    let answer = Box::pin(answer(store, peer, request)).await.map_err(|_disk| MeshError::Reset)?;
     let encoded = codec::encode_state(&answer).map_err(|_large| MeshError::Reset)?;
     let mut reply = store.reply_memory.buffer();
     reply.push(encoded.into()).map_err(|_full| MeshError::Reset)?;
@@ -207,7 +199,7 @@ async fn answer(
 ) -> io::Result<StoreReply> {
     let snapshot = store.node.snapshots.load();
     let mut reply = StoreReply::default();
-    // Below level 3 neither requests nor records name an app.
+    // A request for deletions has no caller.
     let owner =
         caller.0.unwrap_or_else(|| ObjectOwner { tenant: tenant.into(), app: Name::mesh(), user: None });
     // Both the tenant's present residency and that of the call which made a record must allow the peer's region.

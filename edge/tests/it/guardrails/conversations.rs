@@ -81,7 +81,6 @@ async fn an_image_is_moderated_or_recorded_as_unread_or_refused() {
     let body = json!({"model": "m", "messages": [{"role": "user", "content": [picture()]}]});
     for guardrail in [RULES, MODERATION] {
         let setup = GuardedEdge::guarding(guardrail).await;
-        setup.world.host.formats().raise(3);
         setup.guard.does(Behaviour::Fail(400, "only text"));
         let record = setup.record(&setup.post(CHAT, &body).await).await;
         assert_eq!(

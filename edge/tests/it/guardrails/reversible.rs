@@ -108,7 +108,6 @@ async fn echo(setup: &GuardedEdge, text: &str) -> String {
 }
 
 async fn install(setup: &GuardedEdge, secrets: [&str; 2]) {
-    setup.world.host.formats().raise(3);
     let key = |(name, secret): (&str, &str)| {
         (name.parse().unwrap(), KeySecret { version: [0; 12], secret: Some(secret.to_owned()) })
     };

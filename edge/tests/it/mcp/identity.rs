@@ -10,7 +10,6 @@ async fn only_a_server_that_asks_learns_the_caller_and_its_refusal_of_one_harms_
     let client = &gateway.client;
     let headers = [("x-grant".to_owned(), "x-wiki-token".to_owned())].into();
     let forward = McpForwarding { identity: true, headers, ..McpForwarding::default() };
-    gateway.world.host.formats().raise(3);
     gateway.reconfigure(|catalog| settings(catalog, "old").forward.0 = Some(forward)).await;
     catalogs::refresh(&gateway, "old").await;
     gateway.old.state.lock().required_header = Some("x-grant");
@@ -39,7 +38,6 @@ async fn only_a_server_that_asks_learns_the_caller_and_its_refusal_of_one_harms_
 #[tokio::test]
 async fn an_api_key_is_neither_forwarded_nor_replaced_by_the_gateways_credential() {
     let gateway = TestGateway::start(|_catalog| {}).await;
-    gateway.world.host.formats().raise(3);
     for usage in [McpTokenUse::Unchanged, McpTokenUse::Exchange] {
         let forward = McpForwarding { token: Some(usage), ..McpForwarding::default() };
         gateway.reconfigure(|catalog| settings(catalog, "new").forward.0 = Some(forward)).await;

@@ -331,9 +331,6 @@ impl Rig {
     async fn start(model: &str) -> Self {
         let stage = TwoEdgeSetup::start(&format!("{model}, {LIMITS}")).await;
         // Below level 2 a peer's report has no tier, searches or cache lifetimes.
-        for world in [&stage.here, &stage.there] {
-            world.host.formats().raise(2);
-        }
         Self { stage, receipts: 0 }
     }
 

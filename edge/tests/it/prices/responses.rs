@@ -19,7 +19,7 @@ const DELTA: &str =
 
 #[tokio::test]
 async fn the_request_and_the_response_pass_as_they_are() {
-    let stage = start(&format!("{PRICE}, dialect: responses, upstream_model: up"), 2).await;
+    let stage = start(&format!("{PRICE}, dialect: responses, upstream_model: up")).await;
     let fields = r#""new": 1.50, "tools":[{"type":"custom","name":"x"}],"input":[{"type":"compaction","encrypted_content":"e"}]"#;
     let answer = response(&json!([{"type": "novel_call", "id": "n"}])).to_string();
     let (told, sent) =
@@ -33,23 +33,9 @@ async fn the_request_and_the_response_pass_as_they_are() {
 }
 
 #[tokio::test]
-async fn at_level_1_the_request_is_converted_as_nodes_of_the_first_release_expect() {
-    let stage = start(&format!("{PRICE}, dialect: responses"), 1).await;
-    let request = json!({"model": "m", "input": "hi", "tools": [{"type": "custom", "name": "x"}]});
-    let call =
-        json!([{"type": "function_call", "call_id": "c", "name": "x", "arguments": r#"{"input":"a"}"#}]);
-    let (told, sent) = exchange(&stage, PATH, &request, &response(&call)).await;
-    let item = parse(&told.body)["output"][0].take();
-    assert_eq!(
-        [&sent["tools"][0]["type"], &item["type"], &item["input"]],
-        ["function", "custom_tool_call", "a"]
-    );
-}
-
-#[tokio::test]
 async fn a_compaction_passes_without_a_cap_and_is_charged() {
     let request = r#"request: {chat_path: "/r?v=1", set: {store: false}}"#;
-    let stage = start(&format!("{PRICE}, dialect: responses, upstream_model: up, {request}"), 2).await;
+    let stage = start(&format!("{PRICE}, dialect: responses, upstream_model: up, {request}")).await;
     let answer = json!({"id": "resp_c", "object": "response.compaction", "usage": {"input_tokens": 10, "output_tokens": 70},
         "output": [{"type": "compaction", "id": "cmp_1", "encrypted_content": "e"}]})
     .to_string();
@@ -74,7 +60,6 @@ async fn a_strict_budget_must_hold_the_context_as_the_output_of_a_compaction() {
     for (context, words) in [(", context: 1000", "budget_exceeded"), ("", "which bounds `compaction`")] {
         let model = format!("{PRICE}, dialect: responses, output_cap: 50{context}");
         let stage = Box::pin(TwoEdgeSetup::with(&model, "http", 5_000, |_config| {})).await;
-        stage.here.host.formats().raise(2);
         let refused = stage.send(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
         assert!(refused.text().contains(words) && stage.has_no_request().await, "{refused:?}");
     }
@@ -82,18 +67,15 @@ async fn a_strict_budget_must_hold_the_context_as_the_output_of_a_compaction() {
 
 #[tokio::test]
 async fn a_compaction_is_refused_where_it_would_be_converted() {
-    for (dialect, level) in [("openai", 2), ("responses", 1)] {
-        let stage = start(&format!("{PRICE}, dialect: {dialect}"), level).await;
-        let refused = stage.send(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
-        assert_eq!((refused.status.as_u16(), &refused.json()["error"]["param"]), (400, &json!("model")));
-        assert!(refused.text().contains("cannot compact") && stage.has_no_request().await);
-    }
+    let stage = start(&format!("{PRICE}, dialect: openai")).await;
+    let refused = stage.send(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
+    assert_eq!((refused.status.as_u16(), &refused.json()["error"]["param"]), (400, &json!("model")));
+    assert!(refused.text().contains("cannot compact") && stage.has_no_request().await);
 }
 
 #[tokio::test]
 async fn searches_are_limited_and_charged_and_other_fees_are_dropped() {
-    let stage =
-        start("price: {input: 0.001, output: 0.01, web_search: 0.000001}, dialect: responses", 2).await;
+    let stage = start("price: {input: 0.001, output: 0.01, web_search: 0.000001}, dialect: responses").await;
     let more = |tools| json!({"type": "additional_tools", "role": "developer", "tools": tools});
     let request = json!({"model": "m", "service_tier": "priority", "input": [more(json!([{"type": "image_generation"}]))],
         "tools": [{"type": "web_search"}, {"type": "code_interpreter"}, {"type": "novel"}, {"type": "shell"}]});
@@ -110,7 +92,7 @@ async fn searches_are_limited_and_charged_and_other_fees_are_dropped() {
 
 #[tokio::test]
 async fn what_the_gateway_wrote_for_another_model_does_not_pass() {
-    let stage = start(&format!("{PRICE}, dialect: responses"), 2).await;
+    let stage = start(&format!("{PRICE}, dialect: responses")).await;
     let own = json!({"type": "reasoning", "id": "rs_1", "summary": [], "encrypted_content": "gAAA"});
     let input = json!([
         {"type": "reasoning", "id": "rs_gw1_0", "summary": []},
@@ -127,9 +109,6 @@ async fn what_the_gateway_wrote_for_another_model_does_not_pass() {
 #[tokio::test]
 async fn input_that_the_provider_loads_by_id_has_no_bound_without_a_context() {
     let stage = Box::pin(TwoEdgeSetup::start(&format!("{PRICE}, dialect: responses, output_cap: 50"))).await;
-    for world in [&stage.here, &stage.there] {
-        world.host.formats().raise(2);
-    }
     // Only an id that the provider gave to this tenant is passed on.
     let reasoning = response(&json!([{"type": "reasoning", "id": "rs_1", "summary": []}]));
     exchange(&stage, PATH, &json!({"model": "m", "input": "hi"}), &reasoning).await;
@@ -141,7 +120,7 @@ async fn input_that_the_provider_loads_by_id_has_no_bound_without_a_context() {
 
 #[tokio::test]
 async fn a_stream_that_fails_or_is_left_is_charged_for_its_output() {
-    let stage = start(&format!("{PRICE}, dialect: responses"), 2).await;
+    let stage = start(&format!("{PRICE}, dialect: responses")).await;
     let mut failed = response(&json!([]));
     (failed["status"], failed["error"]) = (json!("failed"), json!({"code": "server_error", "message": "no"}));
     let serving = async {
@@ -177,12 +156,9 @@ async fn a_stream_that_fails_or_is_left_is_charged_for_its_output() {
 #[tokio::test]
 async fn each_request_takes_the_api_that_suits_it() {
     let apis = "apis: {responses: {request: {chat_path: /r}}, anthropic: {}, gemini: {enabled: false}}";
-    let stage = start(
-        &format!(
-            "{PRICE}, {apis}, request: {{chat_path: /c}}, traits: {{tools_need_responses: with_effort}}"
-        ),
-        2,
-    )
+    let stage = start(&format!(
+        "{PRICE}, {apis}, request: {{chat_path: /c}}, traits: {{tools_need_responses: with_effort}}"
+    ))
     .await;
     let chat = "/v1/chat/completions";
     let messages = json!([{"role": "user", "content": "hi"}]);
@@ -222,12 +198,8 @@ fn a_providers_apis_survive_an_export_and_do_not_apply_to_replicas() {
     assert_eq!([paths("a"), paths("b")], [vec!["/openai/v1/responses"], vec![]]);
 }
 
-async fn start(model: &str, level: u16) -> TwoEdgeSetup {
-    let stage = Box::pin(TwoEdgeSetup::start(&format!("{model}, output_cap: 50, context: 1000"))).await;
-    for world in [&stage.here, &stage.there] {
-        world.host.formats().raise(level);
-    }
-    stage
+async fn start(model: &str) -> TwoEdgeSetup {
+    Box::pin(TwoEdgeSetup::start(&format!("{model}, output_cap: 50, context: 1000"))).await
 }
 
 /// Returns the client's response, which must be a success, and the body at the server.

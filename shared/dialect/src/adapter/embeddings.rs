@@ -38,12 +38,6 @@ impl ApiAdapter {
                 mapped::write_fields(mapping, &object([model, ("input", texts), dimensions]), losses)?
             }
             Self::Bedrock => bedrock::embed::write_embed(embed, texts.as_array().map_or(&[], Vec::as_slice))?,
-            Self::Responses => {
-                return Err(ConversionError::new(
-                    "model",
-                    "uses an API without embeddings; choose an embedding model",
-                ));
-            }
         };
         Ok(body.to_string().into_bytes())
     }
@@ -65,7 +59,6 @@ impl ApiAdapter {
             Self::Mapped(mapping) => (mapping.answer.text.as_str(), mapping.answer.input_tokens.as_deref()),
             Self::Bedrock if body.get("embedding").is_some() => ("/embedding", Some("/inputTextTokenCount")),
             Self::Bedrock => ("/embeddings/float", None),
-            Self::Responses => return Err(BadResponseError::Malformed),
         };
         let found = body.pointer(vectors).ok_or(BadResponseError::Empty)?;
         let is_single = *self == Self::Bedrock && tokens.is_some();

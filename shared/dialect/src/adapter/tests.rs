@@ -98,7 +98,6 @@ fn the_end_of_a_body_ends_an_answer_only_in_good_order() {
 
 #[test]
 fn errors_and_unknown_reasons_fail_a_stream() {
-    let failed = json!({"type": "response.failed", "response": {"error": {"message": "busy", "code": "rate_limit_exceeded"}}});
     for (adapter, stream, status, words) in [
         (mapped(|_stream| ()), br#"{"no":17,"msg":"busy"}"#.to_vec(), Some(503), "busy"),
         (mapped(|_stream| ()), br#"{"t":"a","why":"abort"}"#.to_vec(), None, "\"abort\""),
@@ -114,7 +113,6 @@ fn errors_and_unknown_reasons_fail_a_stream() {
             None,
             "aborted",
         ),
-        (ApiAdapter::Responses, sse(&[failed]), Some(429), "busy"),
     ] {
         let (chunks, Some(StreamReadError::Error(error))) = transcoded(&adapter, &[&stream], true) else {
             panic!("{words}")
@@ -162,7 +160,12 @@ fn what_a_response_repeats_counts_once_whether_pieces_came_or_not() {
     for left_out in [&[][..], &["delta"], &["delta", "arguments.done"], &["delta", "done", "added"]] {
         let mut events = response();
         events.retain(|event| !left_out.iter().any(|end| event["type"].as_str().unwrap().ends_with(end)));
-        let told = answer(&ApiAdapter::Responses, &sse(&events)).choices.remove(0);
+        let mut reader = openai::responses::target::read::ResponsesStreamReader::default();
+        let mut builder = EventBuilder::default();
+        events.into_iter().for_each(|event| reader.read(&event.into(), &mut builder).unwrap());
+        let mut gather = ResponseAssembler::default();
+        builder.events.into_iter().for_each(|event| gather.add(event).unwrap());
+        let told = gather.response().choices.remove(0);
         assert_eq!(
             (told.parts, told.stop),
             (vec![ContentPart::text("Köln"), ls()], Some(StopReason::ToolCalls)),
@@ -217,7 +220,6 @@ fn streams() -> Vec<(ApiAdapter, Vec<u8>)> {
         (marked, ": hi\r\n\r\ndata: {\"t\":\ndata: \"Kö\"}\n\ndata:{\"t\":\"ln\"}\n\ndata: END".into()),
         (array, r#"[{"t":"Kö"}, {"t":"l]n"}]"#.into()),
         (ApiAdapter::Bedrock, converse()),
-        (ApiAdapter::Responses, sse(&response())),
         (ApiAdapter::Ollama, cohere_ollama::OLLAMA.into()),
         (ApiAdapter::Cohere, cohere_ollama::cohere("TOOL_CALL")),
     ]

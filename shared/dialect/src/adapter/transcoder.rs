@@ -4,11 +4,10 @@
 use bytes::Bytes;
 use json::framing::array;
 use json::framing::sse::{self, EventAction, read_event};
-use json::tree;
 use wire::catalog::mapping::MappedFraming;
 
 use super::audio::Base64Decoder;
-use super::{ApiAdapter, responses, values};
+use super::{ApiAdapter, values};
 use crate::api::output_buffer;
 use crate::canon::{ChatEvent, EventBuilder, PartDelta, UsageTracker};
 use crate::framing::characters::CharacterJoiner;
@@ -16,7 +15,7 @@ use crate::framing::eventstream::EventStreamMessage;
 use crate::framing::{eventstream, lines};
 use crate::openai::chat::{OpenaiResponseDefaults, OpenaiStreamWriter};
 use crate::openai::{BadResponseError, StreamReadError};
-use crate::{UnknownCounters, bedrock, cohere, mapped, ollama, progress};
+use crate::{UnknownCounters, bedrock, cohere, mapped, ollama};
 
 /// Converts one stream of an adapted API to chat completion chunks.
 #[derive(Debug)]
@@ -24,8 +23,6 @@ pub struct StreamTranscoder {
     frames: FrameSplitter,
     joiner: CharacterJoiner,
     reader: AdapterReader,
-    /// Whether the model did work that yields no chunk, such as hidden reasoning.
-    has_progress: bool,
     builder: EventBuilder,
     tally: UsageTracker,
     unknown_counters: UnknownCounters,
@@ -47,7 +44,6 @@ enum FrameSplitter {
 /// The stream reader of each adapted API, with its state if it has any.
 #[derive(Debug)]
 enum AdapterReader {
-    Responses(responses::ResponsesStreamReader),
     Bedrock,
     Mapped(mapped::MappedStreamReader),
     Cohere,
@@ -66,10 +62,6 @@ impl StreamTranscoder {
         limit: usize,
     ) -> Option<Self> {
         let (frames, reader) = match adapter {
-            ApiAdapter::Responses => (
-                FrameSplitter::of(MappedFraming::Sse, limit),
-                AdapterReader::Responses(responses::ResponsesStreamReader::default()),
-            ),
             ApiAdapter::Bedrock => {
                 (FrameSplitter::Aws(eventstream::AwsEventStreamSplitter::new(limit)), AdapterReader::Bedrock)
             }
@@ -88,7 +80,6 @@ impl StreamTranscoder {
             frames,
             joiner: CharacterJoiner::default(),
             reader,
-            has_progress: false,
             builder: EventBuilder::default(),
             tally: UsageTracker::default(),
             unknown_counters: UnknownCounters::default(),
@@ -133,11 +124,6 @@ impl StreamTranscoder {
     pub fn push(&mut self, read: &Bytes) -> Bytes {
         self.read(read);
         self.drain_output()
-    }
-
-    /// Whether the model has made progress since the last call that its chunks may not show.
-    pub fn take_progress(&mut self) -> bool {
-        std::mem::take(&mut self.has_progress)
     }
 
     /// Returns the final chunks. `clean_end` means that the HTTP body ended normally and was not truncated.
@@ -185,7 +171,7 @@ impl StreamTranscoder {
     }
 
     fn read(&mut self, read: &Bytes) {
-        let Self { frames, joiner, reader, has_progress, builder, fault, unknown_counters, .. } = self;
+        let Self { frames, joiner, reader, builder, fault, unknown_counters, .. } = self;
         if fault.is_some() || builder.is_ended() {
             return;
         }
@@ -196,7 +182,7 @@ impl StreamTranscoder {
                 let joined = if is_json { joiner.join(message.payload) } else { Ok(None) };
                 let read = joined.map_err(|_broken| StreamReadError::Malformed).and_then(|joined| {
                     let payload = joined.as_deref().unwrap_or(message.payload);
-                    reader.read(&EventStreamMessage { payload, ..message }, builder, has_progress)
+                    reader.read(&EventStreamMessage { payload, ..message }, builder)
                 });
                 if builder.is_stopped() && !matches!(reader, AdapterReader::Mapped(_)) {
                     unknown_counters.read(message.payload);
@@ -282,15 +268,9 @@ impl AdapterReader {
         &mut self,
         message: &EventStreamMessage<'_>,
         builder: &mut EventBuilder,
-        has_progress: &mut bool,
     ) -> Result<(), StreamReadError> {
         match self {
             _any if message.payload.is_empty() && !message.failed => Ok(()),
-            Self::Responses(reader) => {
-                let event = tree::parse(message.payload).map_err(|_not_json| StreamReadError::Malformed)?;
-                *has_progress |= progress::typed_has_content(event.text("type"), &event);
-                reader.read(&event, builder)
-            }
             Self::Bedrock => bedrock::read_event(message, builder),
             Self::Cohere => cohere::read_event(&values::parse(message.payload)?, builder),
             Self::Ollama(reader) => reader.read(&values::parse(message.payload)?, builder),

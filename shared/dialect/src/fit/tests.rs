@@ -55,6 +55,7 @@ fn try_convert(
         (Some(adapter), _) => adapter.write_call(&call, &mut losses),
         (None, Dialect::Anthropic) => UpstreamApi::Anthropic.write_call(&call, Some(9_000), &mut losses),
         (None, Dialect::Gemini) => UpstreamApi::Gemini.write_call(&call, None, &mut losses),
+        (None, Dialect::Responses) => UpstreamApi::Responses.write_call(&call, None, &mut losses),
         (None, _) => UpstreamApi::Openai.write_call(&call, None, &mut losses),
     }?;
     Ok(Sent { body: parsed(&body), lost: paths(&losses), names })

@@ -4,8 +4,7 @@ use base::{HostedTool, NanoUsd, Usage};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::openai::chat::OpenaiResponseDefaults;
-use crate::{ApiAdapter, UpstreamApi, UpstreamStreamMeter};
+use crate::{UpstreamApi, UpstreamStreamMeter};
 
 #[test]
 fn each_service_has_its_units_counted_once() {
@@ -118,7 +117,7 @@ fn usage_is_found_where_groq_and_moonshot_put_it() {
 }
 
 #[test]
-fn an_adapted_response_is_billed_like_one_that_passes_through() {
+fn a_response_is_billed_for_its_hosted_tools_and_cache_writes() {
     let call = |tool: &str| json!({"type": format!("{tool}_call"), "quality": "low"});
     let output = ["web_search", "code_interpreter", "code_interpreter", "image_generation", "mcp"].map(call);
     let details = json!({"cache_write_tokens": 9, "cache_write_tokens_details": {"ttl_12h_tokens": 4}});
@@ -129,9 +128,6 @@ fn an_adapted_response_is_billed_like_one_that_passes_through() {
     let tools: Vec<_> = own.tool_uses.0.used().collect();
     assert_eq!(tools, [(HostedTool::CodeExecution, 1), (HostedTool::ImageGenerationLow, 1)]);
     assert_eq!((own.web_searches.0, own.cache_write_1h.0.0), (1, 4));
-    let stamp = OpenaiResponseDefaults { id: "c", created: 0, model: "m" };
-    let adapted = ApiAdapter::Responses.to_chat_completion(body.as_bytes(), &stamp).unwrap();
-    assert_eq!(UpstreamApi::Openai.check_response(&adapted), Ok(Some(own)));
 }
 
 #[test]

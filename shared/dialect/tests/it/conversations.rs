@@ -101,6 +101,7 @@ impl Target {
             let api = match self.dialect {
                 Dialect::Anthropic => UpstreamApi::Anthropic,
                 Dialect::Gemini => UpstreamApi::Gemini,
+                Dialect::Responses => UpstreamApi::Responses,
                 _other => UpstreamApi::Openai,
             };
             match ApiAdapter::for_dialect(self.dialect, None) {

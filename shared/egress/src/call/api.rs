@@ -38,13 +38,11 @@ const COMPACTION_FIELDS: [&str; 9] = [
 ];
 
 /// Returns the API format in which a dialect's chat responses, embeddings and errors are passed on.
-/// `native_responses` is that of the call's [`CallHead`].
 #[must_use]
-pub const fn target_of(dialect: Dialect, native_responses: bool) -> UpstreamApi {
+pub const fn target_of(dialect: Dialect) -> UpstreamApi {
     match dialect {
-        Dialect::Responses if native_responses => UpstreamApi::Responses,
+        Dialect::Responses => UpstreamApi::Responses,
         Dialect::Openai
-        | Dialect::Responses
         | Dialect::Bedrock
         | Dialect::Mapped
         | Dialect::Cohere
@@ -76,12 +74,7 @@ impl Upstream {
 
     /// The adapter that converts the response to `call`, if it needs one.
     pub(crate) fn adapter_for(&self, call: &CallHead) -> Option<&ApiAdapter> {
-        static RESPONSES: ApiAdapter = ApiAdapter::Responses;
-        if call.dialect == Dialect::Responses {
-            (!*call.native_responses).then_some(&RESPONSES)
-        } else {
-            self.adapter.as_ref().filter(|_adapter| call.dialect == self.dialect)
-        }
+        self.adapter.as_ref().filter(|_adapter| call.dialect == self.dialect)
     }
 
     /// The request overrides of the API that `call` uses.

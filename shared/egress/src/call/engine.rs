@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Code, Feature, Mono};
+use base::{Code, Mono};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -57,7 +57,6 @@ impl UpstreamAttempt<'_> {
             && self.call.passthrough().is_none()
             && instance.spec.mapping().is_none()
             && !self.call.only_tokenizes()
-            && self.shared.host.formats().supports(Feature::Engines)
             && has_fields()
     }
 

@@ -207,9 +207,6 @@ impl UpstreamEvents {
         match read {
             Ok(Some(read)) => {
                 let chunks = self.transcoder.as_mut().map(|transcoder| transcoder.push(&read));
-                if self.transcoder.as_mut().is_some_and(|transcoder| transcoder.take_progress()) {
-                    source.on_content();
-                }
                 self.process(&chunks.unwrap_or(read));
             }
             Ok(None) => self.close(true),

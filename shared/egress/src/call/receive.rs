@@ -324,7 +324,7 @@ impl UpstreamAttempt<'_> {
     }
 
     const fn target(&self) -> UpstreamApi {
-        target_of(self.call.dialect, self.call.native_responses.0)
+        target_of(self.call.dialect)
     }
 
     fn usage_of_failure(&self, adapter: Option<&ApiAdapter>, body: &[u8]) -> Option<Usage> {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Feature, Name};
+use base::Name;
 use bytes::Bytes;
 use delta::{BodyDecoder, BodyEncoder, DecodeError, PlannedBlock};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, MeshFrame};
@@ -20,9 +20,8 @@ use super::unless_stopped;
 use crate::pool::EgressState;
 
 /// Whether bodies are encoded on `connection`. A detour counts as distant, because only its first hop is measured.
-pub(super) fn is_distant(shared: &EgressState, connection: &MeshConnection) -> bool {
-    shared.host.formats().supports(Feature::Blocks)
-        && (connection.onward().is_some() || connection.min_rtt() >= DISTANT_RTT)
+pub(super) fn is_distant(connection: &MeshConnection) -> bool {
+    connection.onward().is_some() || connection.min_rtt() >= DISTANT_RTT
 }
 
 /// A request on its way to a distant node.

@@ -64,7 +64,7 @@ impl PendingTail {
         Self { host, source: TailSource::Batch(reply) }
     }
 
-    /// Waits for the tail. Returns `None` if the peer sends none within [`TAIL_TIMEOUT`], as older releases do.
+    /// Waits for the tail. Returns `None` if the peer sends none within [`TAIL_TIMEOUT`].
     pub async fn wait(self) -> Option<CallTail> {
         let receiving = async move {
             match self.source {

@@ -99,7 +99,7 @@ async fn serve(
         };
     let is_audio = matches!(call.operation, Operation::Realtime | Operation::Speech);
     // Flow control counts compressed bytes, so a compressed stream would run far ahead of a stalled client.
-    let compresses = !is_audio && !call.stream && (was_encoded || encoding::is_distant(shared, connection));
+    let compresses = !is_audio && !call.stream && (was_encoded || encoding::is_distant(connection));
     let stopped = sender.stopped();
     // Checked before each step of the call: after a process stall, nothing else reveals that the caller timed out.
     let given_up = poll_fn(|_cx| connection.check_alive().map_or_else(Poll::Ready, |()| Poll::Pending));

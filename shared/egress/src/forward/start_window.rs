@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Feature, Name, Priority};
+use base::{Code, Name, Priority};
 use mesh::MeshConnection;
 use runtime::{Host, Lock};
 use telemetry::metrics::QueueMetrics;
@@ -62,9 +62,6 @@ impl Egress {
         call: &mut CallHead,
     ) -> Result<Option<UnconfirmedBatch>, Box<CallError>> {
         let host = &self.shared.host;
-        if !host.formats().supports(Feature::StartConfirmation) {
-            return Ok(None);
-        }
         let window =
             self.shared.options.start_windows.get(host, (connection.peer().node.clone(), call.priority));
         if window.queue.is_empty()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Feature, ModelName, Mono, Priority};
+use base::{ModelName, Mono, Priority};
 use serde_json::Value;
 use wire::catalog::Dialect;
 use wire::catalog::engine::Engine;
@@ -112,9 +112,6 @@ impl UpstreamInstance {
 impl EgressState {
     /// Reads an engine's description of itself. A server that fails stays as it was known.
     pub(super) async fn inspect_engine(&self, member: &UpstreamInstance) {
-        if !self.host.formats().supports(Feature::Engines) {
-            return;
-        }
         let spec = &member.spec;
         member.server().lock().engine.refuses_priority = false;
         if member.engine() == Some(Engine::Sglang)

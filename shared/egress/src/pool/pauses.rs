@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use base::{Feature, Name, Only, Role};
+use base::{Name, Only, Role};
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity, PeerLinks};
 use tokio::sync::broadcast::{self, error::RecvError};
 use wire::control::{KeyPause, StreamPurpose};
@@ -59,8 +59,7 @@ impl Egress {
         let host = &self.shared.host;
         let role = links.endpoint().identity().role;
         loop {
-            if host.formats().supports(Feature::KeyPauses)
-                && !self.shared.accounts.load().is_empty()
+            if !self.shared.accounts.load().is_empty()
                 && let Some(connection) = links.live(&central)
             {
                 let exchange = async {

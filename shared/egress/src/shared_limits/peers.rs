@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Feature, Mono, Only, Role, Stamp};
+use base::{Mono, Only, Role, Stamp};
 use futures_util::future::BoxFuture;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, NodeIdentity, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock};
@@ -117,23 +117,21 @@ impl SharingNode {
         // A stream's task holds a clone of its token.
         let mut opened: BTreeMap<Member, (Arc<()>, AbortOnDrop<()>)> = BTreeMap::new();
         loop {
-            if self.host.formats().supports(Feature::SharedLimits) {
-                let listed: Vec<Member> = nodes().into_iter().map(listed_member).collect();
-                opened.retain(|_peer, (token, _task)| Arc::strong_count(token) > 1);
-                for peer in listed.iter().filter(|peer| **peer > self.me) {
-                    let Some(connection) = links.live(&peer.name) else { continue };
-                    opened.entry(peer.clone()).or_insert_with(|| {
-                        let token = Arc::new(());
-                        let stream = Arc::clone(self).open(connection, Arc::clone(&token));
-                        (token, self.host.spawn("limit-stream", stream).abort_on_drop())
-                    });
-                }
-                self.update(|state, now| state.sharing.set_listed(listed.into_iter().collect(), now));
-                self.metrics.set_unreachable(self.update(SharingState::tick));
-                let is_shared = directory.current().shares_limits.0;
-                if self.shares_by_default.swap(is_shared, Ordering::Relaxed) != is_shared {
-                    wake();
-                }
+            let listed: Vec<Member> = nodes().into_iter().map(listed_member).collect();
+            opened.retain(|_peer, (token, _task)| Arc::strong_count(token) > 1);
+            for peer in listed.iter().filter(|peer| **peer > self.me) {
+                let Some(connection) = links.live(&peer.name) else { continue };
+                opened.entry(peer.clone()).or_insert_with(|| {
+                    let token = Arc::new(());
+                    let stream = Arc::clone(self).open(connection, Arc::clone(&token));
+                    (token, self.host.spawn("limit-stream", stream).abort_on_drop())
+                });
+            }
+            self.update(|state, now| state.sharing.set_listed(listed.into_iter().collect(), now));
+            self.metrics.set_unreachable(self.update(SharingState::tick));
+            let is_shared = directory.current().shares_limits.0;
+            if self.shares_by_default.swap(is_shared, Ordering::Relaxed) != is_shared {
+                wake();
             }
             self.host.sleep(TICK).await;
         }

@@ -100,7 +100,6 @@ async fn calls_beyond_the_window_wait_until_the_peer_starts_earlier_ones() {
         || futures_util::FutureExt::now_or_never(near.enter_window(&connection, &mut call(false)));
     assert!((0..1_000).all(|_nth| matches!(try_enter(), Some(Ok(None)))), "an older peer confirms nothing");
 
-    host.formats().raise(3);
     let fill = || std::iter::from_fn(try_enter).take(100_000).filter_map(Result::unwrap).collect::<Vec<_>>();
     let send = |batch| {
         near.forward_in_window(
@@ -126,7 +125,6 @@ async fn calls_beyond_the_window_wait_until_the_peer_starts_earlier_ones() {
 #[tokio::test]
 async fn a_pause_that_one_edge_is_asked_for_reaches_central_and_the_other_edges() {
     let host = Host::real();
-    host.formats().raise(2);
     let limiting = |_request| vec![with_status("429 Slow", "retry-after: 50\r\n", "{}")];
     let fake = FakeUpstream::start_on(&host, limiting).await;
     let authority = pki::create_authority(&host, &node("test"), DAY).unwrap();

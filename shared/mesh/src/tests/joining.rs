@@ -6,7 +6,7 @@ use wire::identity::{JoinRequest, JoinResponse, NodeDirectory, Revocation};
 
 use super::*;
 use crate::join::JoinToken;
-use crate::transport::MeshVersion;
+use crate::transport::Dialler;
 use crate::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, MeshError, PeerCheck};
 
 #[tokio::test]
@@ -52,15 +52,11 @@ async fn a_client_without_a_certificate_gets_no_connection_but_a_join() {
     let client = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime).unwrap();
     for purpose in ConnectionPurpose::ALL {
         let expected = ExpectedPeer::role(base::Role::Central);
-        let mut crypto = crate::tls::client_config(
-            &mesh.credentials("edge/eu/e1"),
-            &expected,
-            &[purpose.alpn(MeshVersion::V1)],
-        )
-        .unwrap();
+        let mut crypto =
+            crate::tls::client_config(&mesh.credentials("edge/eu/e1"), &expected, &[purpose.alpn()]).unwrap();
         crypto.client_auth_cert_resolver =
             crate::tls::join_config(host, [0; 32]).unwrap().client_auth_cert_resolver;
-        let config = crate::endpoint::quic_client_config(host, crypto, purpose, MeshVersion::V1).unwrap();
+        let config = crate::endpoint::quic_client_config(host, crypto, purpose, Dialler::Node).unwrap();
         let connecting =
             client.connect_with(config, central.local_addr().unwrap(), crate::tls::SERVER_NAME).unwrap();
         let closed = connecting.await.unwrap().closed().await.to_string();

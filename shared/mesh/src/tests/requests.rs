@@ -13,7 +13,7 @@ use crate::{MeshConnection, MeshEndpoint, MeshError, PeerLinks, serve};
 
 #[tokio::test]
 async fn a_request_gets_the_reply_of_its_handler() {
-    let nodes = Nodes::at_level(2).await;
+    let nodes = Nodes::new().await;
     let serving = async {
         let (sender, receiver) = nodes.accept().await;
         serve(&EDGE_QUERY, sender, receiver, |query| async move { Some(query.to_uppercase()) }).await
@@ -23,18 +23,15 @@ async fn a_request_gets_the_reply_of_its_handler() {
 
 #[tokio::test]
 async fn a_mesh_below_the_level_of_an_exchange_refuses_it() {
-    let nodes = Nodes::at_level(1).await;
-    let too_new = MeshError::Codec(CodecError::Level { required: 2, allowed: 1 });
-    assert_eq!(nodes.request("ping", DAY).await, Err(too_new));
-
-    // The next stream is the first that the edge sees.
-    let _open = nodes.near.open(StreamPurpose::Refusal).await.unwrap();
-    assert_eq!(nodes.far.accept_stream().await.unwrap().0, StreamPurpose::Refusal);
+    let nodes = Nodes::new().await;
+    let too_new = MeshError::Codec(CodecError::Level { required: 5, allowed: 4 });
+    let request = Default::default();
+    assert_eq!(nodes.near.send_request(&wire::exchange::ERASURE, &request).await.err(), Some(too_new));
 }
 
 #[tokio::test]
 async fn a_request_without_a_reply_times_out_and_is_cancelled() {
-    let nodes = Nodes::at_level(2).await;
+    let nodes = Nodes::new().await;
     let request = nodes.request("ping", Duration::from_millis(50));
     let (result, (sender, _receiver)) = tokio::join!(request, nodes.accept());
     assert_eq!(result, Err(MeshError::TimedOut));
@@ -44,7 +41,7 @@ async fn a_request_without_a_reply_times_out_and_is_cancelled() {
 
 #[tokio::test]
 async fn a_handler_without_a_reply_resets_the_stream() {
-    let nodes = Nodes::at_level(2).await;
+    let nodes = Nodes::new().await;
     let serving = async {
         let (sender, receiver) = nodes.accept().await;
         serve(&EDGE_QUERY, sender, receiver, |_query| async { None }).await
@@ -54,7 +51,7 @@ async fn a_handler_without_a_reply_resets_the_stream() {
 
 #[tokio::test]
 async fn a_reply_of_the_wrong_kind_is_an_error() {
-    let nodes = Nodes::at_level(2).await;
+    let nodes = Nodes::new().await;
     let replying = async {
         let (mut sender, receiver) = nodes.accept().await;
         sender.send(FrameKind::RPC_REQUEST, "pong").await.unwrap();
@@ -67,7 +64,7 @@ async fn a_reply_of_the_wrong_kind_is_an_error() {
 
 #[tokio::test]
 async fn a_request_of_the_wrong_kind_or_type_does_not_reach_the_handler() {
-    let nodes = Nodes::at_level(2).await;
+    let nodes = Nodes::new().await;
     let found = Some(FrameKind::DATA);
     let wrong_kind = nodes.serve_raw(FrameKind::DATA, 1, b"\x00").await;
     assert_eq!(wrong_kind, MeshError::Unexpected { expected: FrameKind::RPC_REQUEST, found });
@@ -77,18 +74,18 @@ async fn a_request_of_the_wrong_kind_or_type_does_not_reach_the_handler() {
 
 #[tokio::test]
 async fn an_oversized_request_is_neither_sent_nor_read() {
-    let nodes = Nodes::at_level(2).await;
+    let nodes = Nodes::new().await;
     let unsent = nodes.request(&"x".repeat(MAX_MESSAGE), DAY).await;
     assert!(matches!(unsent, Err(MeshError::Codec(CodecError::Encode(_)))), "{unsent:?}");
 
-    let nodes = Nodes::at_level(2).await;
+    let nodes = Nodes::new().await;
     let unread = nodes.serve_raw(FrameKind::RPC_REQUEST, MAX_MESSAGE + 1, b"").await;
     assert!(matches!(unread, MeshError::TooLong(_)), "{unread}");
 }
 
 #[tokio::test]
 async fn an_oversized_reply_fails_at_both_ends() {
-    let nodes = Nodes::at_level(2).await;
+    let nodes = Nodes::new().await;
     let serving = async {
         let (sender, receiver) = nodes.accept().await;
         serve(&EDGE_QUERY, sender, receiver, |_query| async { Some("x".repeat(MAX_MESSAGE)) }).await
@@ -108,9 +105,8 @@ struct Nodes {
 }
 
 impl Nodes {
-    async fn at_level(level: u16) -> Self {
+    async fn new() -> Self {
         let mesh = Mesh::new("demo");
-        mesh.host.formats().raise(level);
         let links = PeerLinks::new(mesh.endpoint("central/us/c1"));
         let endpoint = mesh.endpoint("edge/eu/e1");
         let identity = endpoint.identity();

@@ -23,7 +23,7 @@ use crate::connection::ConnectionContext;
 use crate::duplication::DuplicationBudget;
 use crate::endpoint::quic_client_config;
 use crate::stall::StallDetector;
-use crate::transport::{MeshVersion, endpoint_config, transport};
+use crate::transport::{Dialler, endpoint_config, transport};
 use crate::{ConnectionPurpose, ExpectedPeer, MeshConnection, NodeCredentials, PeerDirectory, tls};
 
 const ROUND_TRIP: Duration = ms(150);
@@ -43,7 +43,6 @@ const FAST_LINK_TIMES: (Duration, Duration) = (ms(1_500), ms(2_000));
 /// Uploads per connection on a congested link.
 const CONGESTING_UPLOADS: usize = 4;
 const PURPOSE: ConnectionPurpose = ConnectionPurpose::Calls;
-const VERSION: MeshVersion = MeshVersion::V2;
 
 static MEGABYTE: [u8; 1_000_000] = [0; 1_000_000];
 
@@ -188,7 +187,7 @@ enum Sender {
 
 impl Sender {
     fn transport(self) -> Arc<TransportConfig> {
-        let mut config = transport(PURPOSE, VERSION);
+        let mut config = transport(PURPOSE, Dialler::Node);
         if let Self::Cubic = self {
             config.congestion_controller_factory(Arc::new(CubicConfig::default()));
         }
@@ -326,7 +325,7 @@ impl Nodes {
     fn new(link: Link, seed: u64) -> Self {
         let host = seeded_host(seed);
         let credentials = Mesh::on(host.clone(), "demo").credentials("edge/eu/e1");
-        let crypto = tls::server_config(&credentials, &[Role::Edge], &[PURPOSE.alpn(VERSION)]).unwrap();
+        let crypto = tls::server_config(&credentials, &[Role::Edge], &[PURPOSE.alpn()]).unwrap();
         let crypto = Arc::new(QuicServerConfig::try_from(crypto).unwrap());
         let mut accepting = ServerConfig::new(crypto, Arc::new(tls::token_key(&host)));
         accepting.transport_config(Sender::Mesh.transport());
@@ -344,8 +343,8 @@ impl Nodes {
     /// Opens a connection. The counter holds the bytes that the server has read from it.
     async fn connect(&self, sender: Sender) -> (MeshConnection, Arc<AtomicU64>) {
         let crypto =
-            tls::client_config(&self.credentials, &ExpectedPeer::role(Role::Edge), &[PURPOSE.alpn(VERSION)]);
-        let mut config = quic_client_config(&self.host, crypto.unwrap(), PURPOSE, VERSION).unwrap();
+            tls::client_config(&self.credentials, &ExpectedPeer::role(Role::Edge), &[PURPOSE.alpn()]);
+        let mut config = quic_client_config(&self.host, crypto.unwrap(), PURPOSE, Dialler::Node).unwrap();
         config.transport_config(sender.transport());
         let dialling = self.client.connect_with(config, self.server.local_addr().unwrap(), tls::SERVER_NAME);
         let accepting = async { self.server.accept().await.unwrap().await };
@@ -359,7 +358,6 @@ impl Nodes {
                 quinn.unwrap(),
                 self.credentials.identity(),
                 PURPOSE,
-                VERSION,
                 &context,
             )
         });

@@ -21,11 +21,10 @@ const DISTANT: Link = Link {
     loss: 0.0,
     jitter: Duration::ZERO,
 };
-const CURRENT: [u16; 2] = [wire::LEVEL; 2];
 
 #[tokio::test(start_paused = true)]
 async fn a_first_megabyte_crosses_in_one_flight_in_either_direction() {
-    let pair = Pair::connect(DISTANT, CURRENT).await;
+    let pair = Pair::connect(DISTANT).await;
     let ((mut request, mut response), (mut back, mut there)) = pair.stream().await;
     assert!(pair.transfer(&mut request, &mut there, 1_000_000).await < 1.4);
     assert!(pair.transfer(&mut back, &mut response, 1_000_000).await < 1.4);
@@ -33,7 +32,7 @@ async fn a_first_megabyte_crosses_in_one_flight_in_either_direction() {
 
 #[tokio::test(start_paused = true)]
 async fn bursts_become_faster_and_stay_so_while_the_connection_is_idle() {
-    let pair = Pair::connect(DISTANT, CURRENT).await;
+    let pair = Pair::connect(DISTANT).await;
     let mut round_trips = Vec::new();
     for _request in 0..4 {
         round_trips.push(pair.request(1_000_000).await);
@@ -45,7 +44,7 @@ async fn bursts_become_faster_and_stay_so_while_the_connection_is_idle() {
 #[tokio::test(start_paused = true)]
 async fn stalled_readers_hold_bounded_memory_and_other_streams_still_grow_their_windows() {
     const STALLED: u64 = 40;
-    let pair = Pair::connect(DISTANT, CURRENT).await;
+    let pair = Pair::connect(DISTANT).await;
     let (unread, stalled) = pair.stall(STALLED).await;
     assert!((STALLED * BASE_WINDOW..=STALLED * BASE_WINDOW + ADVANCE_BUDGET).contains(&unread), "{unread}");
     let round_trips = pair.request(4_000_000).await;
@@ -57,20 +56,18 @@ async fn stalled_readers_hold_bounded_memory_and_other_streams_still_grow_their_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_reader_holds_the_base_window_on_a_near_link_and_with_an_earlier_release() {
+async fn a_stalled_reader_holds_the_base_window_on_a_near_link() {
     let near = Link { round_trip: Duration::from_millis(1), ..DISTANT };
-    for (link, levels) in [(near, CURRENT), (DISTANT, [2, wire::LEVEL]), (DISTANT, [wire::LEVEL, 1])] {
-        let pair = Pair::connect(link, levels).await;
-        let (unread, _stalled) = pair.stall(1).await;
-        assert!((BASE_WINDOW / 2..=BASE_WINDOW).contains(&unread), "{unread} bytes at levels {levels:?}");
-        pair.request(600_000).await;
-    }
+    let pair = Pair::connect(near).await;
+    let (unread, _stalled) = pair.stall(1).await;
+    assert!((BASE_WINDOW / 2..=BASE_WINDOW).contains(&unread), "{unread} bytes");
+    pair.request(600_000).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_advance_of_a_finished_stream_counts_until_it_is_read_or_expires() {
     for is_read in [true, false] {
-        let pair = Pair::connect(DISTANT, CURRENT).await;
+        let pair = Pair::connect(DISTANT).await;
         let mut unread = Vec::new();
         for _stream in 0..5 {
             let ((mut sender, _), (_, receiver)) = pair.stream().await;
@@ -90,7 +87,7 @@ async fn the_advance_of_a_finished_stream_counts_until_it_is_read_or_expires() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_returns_to_the_base_window_after_a_body() {
-    let pair = Pair::connect(DISTANT, CURRENT).await;
+    let pair = Pair::connect(DISTANT).await;
     let ((mut sender, _), (_, mut receiver)) = pair.stream().await;
     pair.transfer(&mut sender, &mut receiver, 2_500_000).await;
     pair.host.sleep(ROUND_TRIP).await;
@@ -100,7 +97,7 @@ async fn a_stream_returns_to_the_base_window_after_a_body() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sender_that_waits_for_a_grant_learns_that_the_stream_or_connection_has_ended() {
-    let pair = Pair::connect(DISTANT, CURRENT).await;
+    let pair = Pair::connect(DISTANT).await;
     for closes in [false, true] {
         let ((mut sender, _), (_, mut receiver)) = pair.stream().await;
         let (sent, ()) = tokio::join!(sender.send_data(vec![0; 3_000_000].into()), async {
@@ -116,12 +113,12 @@ async fn a_sender_that_waits_for_a_grant_learns_that_the_stream_or_connection_ha
 #[tokio::test(start_paused = true)]
 async fn a_large_body_arrives_intact_after_thousands_of_lost_packets() {
     let shallow = Link { mbit_per_second: 150, queue: Duration::from_millis(1), loss: 0.01, ..DISTANT };
-    Pair::connect(shallow, CURRENT).await.request(16_000_000).await;
+    Pair::connect(shallow).await.request(16_000_000).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_closes_when_its_handles_are_dropped() {
-    let pair = Pair::connect(DISTANT, CURRENT).await;
+    let pair = Pair::connect(DISTANT).await;
     pair.request(100_000).await;
     drop(pair.near);
     assert!(pair.host.timeout(ROUND_TRIP, pair.far.closed()).await.is_ok());
@@ -136,16 +133,12 @@ struct Pair {
 }
 
 impl Pair {
-    /// Connects nodes that support the format `levels`.
-    async fn connect(link: Link, levels: [u16; 2]) -> Self {
+    async fn connect(link: Link) -> Self {
         let mesh = Mesh::on(seeded_host(1), "demo");
         let [up, down] = link.sockets(&mesh.host);
-        let endpoints = [(up, levels[0], "edge/eu/e1"), (down, levels[1], "central/us/c1")].map(
-            |(socket, level, node)| {
-                MeshEndpoint::bind(&socket.into_host().supporting(level), LOOPBACK, mesh.credentials(node))
-                    .unwrap()
-            },
-        );
+        let endpoints = [(up, "edge/eu/e1"), (down, "central/us/c1")].map(|(socket, node)| {
+            MeshEndpoint::bind(&socket.into_host(), LOOPBACK, mesh.credentials(node)).unwrap()
+        });
         let (near, far) = connect(&endpoints[0], &endpoints[1], ConnectionPurpose::Calls).await;
         Self { host: mesh.host, near, far, _endpoints: endpoints }
     }

@@ -12,7 +12,7 @@ use crate::catalog::SpeedProfile;
 pub struct LoadDatagram {
     /// Increases with each round on a connection.
     pub sequence: u64,
-    /// The sender receives nothing from the recipient: the link is broken in one direction.
+    /// Always false, and never read. It keeps the positions of the other fields.
     pub receives_nothing: bool,
     /// At most [`LoadDatagram::MAX_SIGNALS`].
     pub signals: Vec<LoadSignal>,

@@ -33,8 +33,8 @@ fn a_node_with_another_id_or_other_sealing_keys_is_refused_or_reported() {
 }
 
 #[test]
-fn at_an_earlier_level_no_machine_joins_and_a_mistyped_id_gets_no_vote() {
-    run(&EngineOptions::seed(40), earlier_level).unwrap();
+fn a_mistyped_id_gets_no_vote() {
+    run(&EngineOptions::seed(40), mistyped_id).unwrap();
 }
 
 async fn interrupted(world: World) {
@@ -145,10 +145,8 @@ async fn mismatched(world: World) {
     assert_eq!(world.bytes_sent(&cluster.pod("c9"), &provider), 0);
 }
 
-async fn earlier_level(world: World) {
-    let cluster = Cluster::single(&world, 3, DAY).await;
-    let terms = json!({"role": "central", "region": "us", "ttl_s": 60, "machine": true});
-    assert!(cluster.post("/v1/tokens", terms).await.unwrap_err().contains("needs format level 4"));
+async fn mistyped_id(world: World) {
+    let cluster = Cluster::single(&world, wire::LEVEL, DAY).await;
     cluster.issue("central", "c9", DAY).await;
     cluster.restart(9);
     cluster.add_c9(8).await.unwrap_err();

@@ -1,10 +1,11 @@
-//! Copies of a wildcard's models. Nodes below format level 4 need one for each name in a route, a group or a budget.
+//! Copies of a wildcard's models, which a grant of provider ids needs, and which meshes below level 4 stored for routes,
+//! groups and budgets.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Feature, ModelName};
+use base::ModelName;
 use wire::catalog::names::ModelNames;
 use wire::catalog::policy::listing::{ANY_NAME, INHERITED, StoredFacts};
 use wire::catalog::{Catalog, Change, Model, ObjectId, Owner};
@@ -28,14 +29,11 @@ pub(super) fn is_copy(model: &Model) -> bool {
         .is_some_and(|stored| stored.fills(INHERITED) && !stored.fills(super::overlay::DEFINED))
 }
 
-/// Adds the copies that grants of provider ids and a mesh at `level` need. The API owns those that its changes add.
-pub(super) fn add(next: &mut Catalog, level: u16, is_by_api: bool) {
+/// Adds the copies that grants of provider ids need. The API owns those that its changes add.
+pub(super) fn add(next: &mut Catalog, is_by_api: bool) {
     let grants = next.tenants.values().flat_map(|tenant| &tenant.storage.grants);
     let mut wanted: BTreeSet<_> = grants.filter_map(|grant| grant.model.as_ref()).collect();
     wanted.retain(|name| !next.models.contains_key(*name) && !next.groups.contains_key(*name));
-    if !Feature::WildcardReferences.exists_at(level) {
-        wanted.extend(next.wildcard_references());
-    }
     let names = ModelNames::of(next);
     let added: Vec<_> = wanted.into_iter().filter_map(|name| copy(&names, name, next)).collect();
     for model in added {

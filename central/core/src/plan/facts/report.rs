@@ -1,6 +1,5 @@
 //! The errors, notes and differences that a plan shows about facts from the catalogue.
 
-use base::Feature;
 use serde_json::{Value, json};
 use settings::decimal;
 use wire::catalog::policy::listing::{ANY_NAME, ModelFacts};
@@ -15,7 +14,7 @@ use crate::yaml::{UNSTATED_REGION, prices};
 const MAX_NOTED: usize = 10;
 
 /// The fields of new and changed models that could not be filled in.
-pub(in crate::plan) fn problems(current: &Catalog, next: &Catalog, level: u16) -> Vec<CatalogProblem> {
+pub(in crate::plan) fn problems(current: &Catalog, next: &Catalog) -> Vec<CatalogProblem> {
     let mut problems = Vec::new();
     for model in current.models.diff(&next.models).filter_map(|model| model.new) {
         let mut add = |field: String, message: &str| {
@@ -37,7 +36,7 @@ pub(in crate::plan) fn problems(current: &Catalog, next: &Catalog, level: u16) -
         let names_entry = usage.entry.as_ref().is_some_and(|entry| entry.contains('/'));
         if names_entry && model.name.is_pattern() {
             add("catalogue".to_owned(), "names one model, which a wildcard is not; give only the service");
-        } else if names_entry && Feature::ModelFacts.exists_at(level) && !model.has_prices() {
+        } else if names_entry && !model.has_prices() {
             add(
                 "catalogue".to_owned(),
                 "is not in the model catalogue; correct the name, or give `price` instead",
@@ -48,10 +47,10 @@ pub(in crate::plan) fn problems(current: &Catalog, next: &Catalog, level: u16) -
 }
 
 /// The note on the models for which this release's catalogue has other prices than the stored ones.
-pub(in crate::plan) fn newer_note(next: &Catalog, level: u16) -> Option<String> {
-    let models = next.models.values().filter(|_model| Feature::ModelFacts.exists_at(level));
+pub(in crate::plan) fn newer_note(next: &Catalog) -> Option<String> {
+    let models = next.models.values();
     let mut newer: Vec<_> =
-        models.filter_map(|model| newer_prices(model, next, level)).take(MAX_NOTED + 1).collect();
+        models.filter_map(|model| newer_prices(model, next)).take(MAX_NOTED + 1).collect();
     if let Some(last) = newer.get_mut(MAX_NOTED) {
         "others".clone_into(last);
     }
@@ -64,14 +63,14 @@ pub(in crate::plan) fn newer_note(next: &Catalog, level: u16) -> Option<String> 
     })
 }
 
-fn newer_prices(model: &Model, next: &Catalog, level: u16) -> Option<String> {
+fn newer_prices(model: &Model, next: &Catalog) -> Option<String> {
     let stored = model.stored_facts();
     let is_typed = model.price.is_some() && stored.is_none_or(|of| !of.fills("price"));
     if is_typed || stored.is_some_and(|stored| stored.date.as_str() >= model_facts::date()) {
         return None;
     }
     let source = Some(FactSource::of(model, next)).filter(FactSource::is_hosted)?;
-    let newer = stored.map(|stored| updated(stored, &source, level)).or_else(|| source.look_up(level))?;
+    let newer = stored.map(|stored| updated(stored, &source)).or_else(|| source.look_up())?;
     let before = |name: &str| stored.and_then(|stored| stored.models.get(name));
     let changed =
         newer.models.iter().filter(|(name, now)| before(name).is_none_or(|old| old.price != now.price));

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use base::{Feature, Price, Rates};
+use base::{Price, Rates};
 use wire::catalog::policy::listing::{ANY_NAME, ModelFacts, StoredFacts, has_cloud_tag};
-use wire::catalog::{Catalog, Dialect, Model, Operation, Provider};
+use wire::catalog::{Catalog, Dialect, Model, Provider};
 
 use crate::collect::CollectOrdered as _;
 use crate::model_facts::{self, NONE, SELF_HOSTED, Service};
@@ -75,9 +75,9 @@ impl FactSource {
     }
 
     /// The entries in this release's catalogue; `None` if it has none.
-    pub(super) fn look_up(&self, level: u16) -> Option<StoredFacts> {
+    pub(super) fn look_up(&self) -> Option<StoredFacts> {
         let models = match self.service {
-            Some(service) => self.entries(service, level),
+            Some(service) => self.entries(service),
             None if self.is_self_hosted => {
                 BTreeMap::from([(ANY_NAME.to_owned(), ModelFacts { price: free(), ..ModelFacts::default() })])
             }
@@ -109,22 +109,17 @@ impl FactSource {
         Some(StoredFacts { date: all.date.clone(), rank: all.rank, models, ..self.without_entries() })
     }
 
-    /// Fits an entry to the model's dialect and to the mesh's `level`; `None` if it has no operation then.
-    pub(super) fn fitted(&self, mut facts: ModelFacts, level: u16) -> Option<ModelFacts> {
+    /// Fits an entry to the model's dialect; `None` if it has no operation then.
+    pub(super) fn fitted(&self, mut facts: ModelFacts) -> Option<ModelFacts> {
         let dialect = self.model.dialect;
         facts.operations.retain(|one| dialect.supports(*one));
-        if !Feature::DetailedPrices.exists_at(level) {
-            facts.price.simplify();
-            facts.operations.retain(|one| dialect != Dialect::Bedrock || *one == Operation::Chat);
-        }
         (!facts.operations.is_empty()).then_some(facts)
     }
 
-    fn entries(&self, service: &Service, level: u16) -> BTreeMap<String, ModelFacts> {
+    fn entries(&self, service: &Service) -> BTreeMap<String, ModelFacts> {
         let model = &self.model;
-        let entry = |key: &str, name: &str| {
-            Some((key.to_owned(), self.fitted(service.facts(name, &self.host)?, level)?))
-        };
+        let entry =
+            |key: &str, name: &str| Some((key.to_owned(), self.fitted(service.facts(name, &self.host)?)?));
         if model.name.is_pattern() {
             let matching = service.names().filter(|name| model.matched_part(name).is_some());
             return matching.filter_map(|name| entry(name, name)).collect_map();

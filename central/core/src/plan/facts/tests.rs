@@ -27,17 +27,21 @@ routes: [{name: chat, targets: [gpt-4.1, openai/gpt-4.1-mini]}]
 
 fn plan(current: &Catalog, text: &str, level: u16) -> ResolvedChange {
     let files = [SourceFile { name: "a.yaml".to_owned(), text: text.to_owned() }];
-    let parsed =
-        yaml::read_at(level, &files, current, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
+    let parsed = yaml::read(&files, current, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
     let sealed = [crate::CredentialId::of_provider("p".parse().unwrap(), "default".parse().unwrap())].into();
     let context = PlanContext { level, sealed, only_region: "eu".parse().ok(), ..PlanContext::default() };
     resolve(current, parsed, text == FILE, &context)
 }
 
+/// The result, with the copies of wildcards' models that a mesh below level 4 stored.
 fn applied(current: &Catalog, text: &str) -> Catalog {
-    let resolved = plan(current, text, 3);
+    let resolved = plan(current, text, 4);
     assert_eq!(resolved.faults, []);
-    Catalog::clone(&resolved.next)
+    let mut next = Catalog::clone(&resolved.next);
+    for name in resolved.next.wildcard_references() {
+        next.models.extend(copies::of_reference(&resolved.next, name).map(|copy| (name.clone(), copy)));
+    }
+    next
 }
 
 fn model<'a>(catalog: &'a Catalog, name: &str) -> &'a Model {
@@ -76,8 +80,6 @@ fn known_models_are_priced_own_servers_are_free_and_unknown_hosted_models_are_ne
     let matched =
         ["gpt-4o", "gpt-4o-x"].map(|name| cents(&model(&catalog, "openai/*").instance(name.to_owned())));
     assert_eq!(matched, [Some(250), None]);
-    let routed = applied(&catalog, "routes: [{name: r, owner: api, targets: [o3]}]");
-    assert_eq!(routed.owner(&ObjectId::Model(model(&routed, "o3").name.clone())), Owner::Api);
     let replica = &model(&catalog, "own").replicas[0];
     assert_eq!(
         [replica.name.as_str(), replica.region.as_str(), &replica.url],
@@ -90,17 +92,17 @@ fn an_upgrade_changes_no_price_until_the_latest_are_asked_for() {
     let old = of_older_release();
     let export = yaml::export(&old).to_string();
     for text in [FILE, &export] {
-        let planned = plan(&old, text, 3).plan;
+        let planned = plan(&old, text, 4).plan;
         assert_eq!(planned.steps, []);
         let notes = planned.notes.concat();
         assert!(notes.contains("gpt-4o ($1 in and $0 out -> $2.5 in and $10 out), openai/* ("), "{notes}");
         assert!(!notes.contains("typed"), "{notes}");
     }
     let latest = export.replace("2020-01-01", LATEST);
-    assert!(plan(&old, &latest, 3).plan.to_string().contains("known_models.gpt-4o.price.input: 1 -> 2.5"));
+    assert!(plan(&old, &latest, 4).plan.to_string().contains("known_models.gpt-4o.price.input: 1 -> 2.5"));
     let new = applied(&old, &latest);
     assert_eq!(["gpt-4o", "typed"].map(|name| cents(model(&new, name))), [Some(250), Some(700)]);
-    assert_eq!(plan(&new, FILE, 3).plan.steps, []);
+    assert_eq!(plan(&new, FILE, 4).plan.steps, []);
     let edited = applied(&old, &latest.replace(r#""input":"1""#, r#""input":"9""#));
     assert_eq!(cents(model(&edited, "gpt-4o")), Some(900));
 }
@@ -110,16 +112,19 @@ fn an_unchanged_file_warns_only_of_its_own_objects() {
     let provider = "providers: [{name: p, preset: openai, credential: x}]";
     let tenant = "tenants: [{name: t, residency: [eu]}]";
     let catalog = applied(&Catalog::default(), &format!("{provider}\n{tenant}"));
-    let warns = |text| plan(&catalog, text, 3).plan.notes.concat().contains("provider_tools");
+    let warns = |text| plan(&catalog, text, 4).plan.notes.concat().contains("provider_tools");
     assert_eq!([provider, tenant].map(warns), [false, true]);
 }
 
 #[test]
 fn a_model_from_below_level_3_stays_without_facts() {
     let text = "providers: [{name: p, preset: openai, credential: x}]\nmodels: [{name: gpt-4o, provider: p}]";
-    let old = Catalog::clone(&plan(&Catalog::default(), text, 2).next);
+    let mut old = applied(&Catalog::default(), text);
+    let model_without_facts = old.models.get_mut("gpt-4o").unwrap();
+    store(model_without_facts, None);
+    model_without_facts.price = None;
     assert_eq!(cents(model(&applied(&old, text), "gpt-4o")), None);
-    assert!(plan(&old, text, 3).plan.notes.concat().contains("gpt-4o (none -> $2.5"));
+    assert!(plan(&old, text, 4).plan.notes.concat().contains("gpt-4o (none -> $2.5"));
 }
 
 #[test]
@@ -208,7 +213,7 @@ routes: [{name: chat, tenants: [t], targets: [gpt-4.1, openai/gpt-4.1-mini]}]
         assert_eq!((&added.policy.audience, added.output_cap), (&all.policy.audience, Some(Tokens(9))));
         assert_eq!(names.bindings(added).limiter, all.name);
     }
-    assert_eq!(plan(&catalog, edit, 3).plan.steps, []);
+    assert_eq!(plan(&catalog, edit, 4).plan.steps, []);
 }
 
 #[test]
@@ -227,7 +232,7 @@ models: [{name: first, provider: p}, {name: own, provider: p, limits: {concurren
 fn an_edited_price_names_the_rates_that_stay() {
     let catalog = applied(&Catalog::default(), FILE);
     let edit = yaml::export(&catalog).to_string().replace(r#""input":"2.5""#, r#""input":"9""#);
-    let shown = plan(&catalog, &edit, 3).plan.to_string();
+    let shown = plan(&catalog, &edit, 4).plan.to_string();
     assert!(shown.contains("price.cached_input 1.25"), "{shown}");
 }
 
@@ -242,7 +247,7 @@ fn a_preset_prices_hosted_tools_unless_unpriced_ones_are_allowed() {
 }
 
 #[test]
-fn from_level_4_a_plan_makes_no_copy_and_keeps_the_stored_ones() {
+fn a_plan_makes_no_copy_and_keeps_the_stored_ones() {
     let new = plan(&Catalog::default(), FILE, 4);
     assert_eq!(new.faults, []);
     assert!(!new.next.models.contains_key("gpt-4.1"));
@@ -250,11 +255,7 @@ fn from_level_4_a_plan_makes_no_copy_and_keeps_the_stored_ones() {
     for text in [FILE, &yaml::export(&new.next).to_string()] {
         assert_eq!(plan(&new.next, text, 4).plan.steps, []);
     }
-    // Only the preset `vllm` has more to say at level 4.
-    let steps = plan(&applied(&Catalog::default(), FILE), FILE, 4).plan.steps;
-    let [step] = steps.as_slice() else { panic!("{steps:?}") };
-    let fields: Vec<_> = step.fields.iter().map(|change| change.field.as_str()).collect();
-    assert_eq!((step.object.as_str(), fields), ("model vllm", vec!["operations[1]", "traits.service"]));
+    assert_eq!(plan(&applied(&Catalog::default(), FILE), FILE, 4).plan.steps, []);
     assert_eq!(plan(&new.next, "routes: [{name: r, targets: [gpt-4.l]}]", 4).faults.len(), 1);
 }
 
@@ -276,7 +277,7 @@ fn a_typed_price_has_one_meaning_however_it_is_entered() {
         assert_eq!(version.rates.cached_input, Some(NanoUsd(cached)));
         assert_eq!(version.tiers[0].rates.input, NanoUsd(8_000_000_000));
         assert_eq!(version.tiers[0].rates.web_search, version.rates.web_search);
-        assert_eq!(plan(&by_file, &text, 3).plan.steps, []);
+        assert_eq!(plan(&by_file, &text, 4).plan.steps, []);
 
         let without_wildcard = format!("providers: [{{name: p, preset: openai, credential: x}}]\n{text}");
         let mut others = vec![applied(&Catalog::default(), &without_wildcard)];
@@ -304,7 +305,7 @@ fn an_edit_keeps_the_rates_that_were_typed_and_an_edit_without_effect_keeps_the_
     let catalog = applied(&applied(&Catalog::default(), FILE), text);
     let edited = |name: &str, assignment: &str| {
         let id = ObjectId::Model(name.parse().unwrap());
-        plan(&catalog, &edit::edited_file(&catalog, &id, &[assignment.parse().unwrap()]).unwrap().text, 3)
+        plan(&catalog, &edit::edited_file(&catalog, &id, &[assignment.parse().unwrap()]).unwrap().text, 4)
     };
     let cached = |change: ResolvedChange| {
         model(&change.next, "gpt-5.5").price.as_ref().unwrap().versions[0].rates.cached_input.unwrap().0
@@ -322,7 +323,7 @@ fn a_stored_a_free_or_an_unlisted_price_takes_no_rates_from_the_catalogue() {
     let flat = Price::flat(Rates { input: seven, output: seven, ..Rates::default() });
     catalog
         .apply(Change::Put(Model { price: Some(flat.clone()), ..model(&catalog, "typed").clone() }.into()));
-    assert_eq!(plan(&catalog, FILE, 3).plan.steps, []);
+    assert_eq!(plan(&catalog, FILE, 4).plan.steps, []);
     let price = |fields: &str| {
         let text = format!("models: [{{name: gpt-5.5, provider: p, {fields}}}]");
         model(&applied(&catalog, &text), "gpt-5.5").price.clone().unwrap()

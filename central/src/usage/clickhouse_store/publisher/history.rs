@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Feature, Revision};
+use base::Revision;
 use central_core::usage_store::{PublishedStep, StorePhase, StoreProgress, UsageStoreCommand};
 use usage_store::{BackfillPage, RevisionRange};
 
@@ -25,7 +25,7 @@ impl Publisher {
             tracing::info!(receipts = history, "copying usage to ClickHouse");
             return Ok(Duration::ZERO);
         }
-        if self.awaits_request || !self.consensus.read(|state| state.supports(Feature::UsageStore)) {
+        if self.awaits_request {
             return Ok(STEP_INTERVAL);
         }
         self.awaits_request = self.count_history(SMALL_HISTORY + 1).await? > SMALL_HISTORY;

@@ -120,8 +120,7 @@ pub(super) async fn read_entries(
 
 /// The providers and models of files, with presets and defaults expanded. No secret is read.
 pub(super) fn export(files: &[SourceFile]) -> Result<Value, CliError> {
-    let options =
-        ReadOptions { level: wire::LEVEL, secrets: &ResolvedSecrets::default(), allow_unresolved: true };
+    let options = ReadOptions { secrets: &ResolvedSecrets::default(), allow_unresolved: true };
     let parsed =
         yaml::read_with(options, files, &Catalog::default(), &BTreeSet::new(), &|_secret| KeyHash([0; 32]))
             .map_err(|faults| sources::invalid(&faults))?;

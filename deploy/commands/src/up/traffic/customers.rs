@@ -76,13 +76,6 @@ pub(in crate::up) fn catalog(layout: &LocalMeshLayout, key: &str, provider_key: 
         .replace("$KEY", key)
 }
 
-/// The demo's configuration without the customers' settings that a mesh at format level 1 cannot store.
-pub(in crate::up) fn at_first_level(text: &str) -> String {
-    let kept = text.split("---\n# The rest needs format level 2.").next().unwrap_or_default();
-    let lines = kept.lines().filter(|line| !line.ends_with("# level 2") && line.trim() != "owner: api");
-    lines.map(|line| line.replace(", owner: api", "") + "\n").collect()
-}
-
 /// Draws a request of a client in the region with this index.
 pub(super) fn request(region: usize, key: &str, mut random: impl FnMut() -> u64) -> Option<Request<Bytes>> {
     let mut workloads = WORKLOADS.iter().filter(|(_, name, ..)| region == 0 || *name != RESIDENT_KEY);
@@ -199,15 +192,6 @@ mod tests {
             let replicas = models.iter().flat_map(|model| &model.replicas);
             let regions: BTreeSet<_> = replicas.map(|replica| &replica.region).collect();
             assert!(regions.len() > 1 || models.iter().any(|model| model.provider.is_some()), "{asked}");
-        }
-    }
-
-    #[test]
-    fn the_first_level_gets_the_customers_without_newer_settings() {
-        let text = at_first_level(include_str!("customers.yaml.in"));
-        assert!(text.ends_with("targets: [demo-reasoner, demo-large]\n"), "{text}");
-        for newer in ["owner:", "guardrails:", "content_log:", "mcp", "rules:"] {
-            assert!(!text.contains(newer), "{newer}");
         }
     }
 

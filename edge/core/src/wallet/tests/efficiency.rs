@@ -180,7 +180,7 @@ impl World {
             ledger.register(&edge_name(at), 1, None, None);
             let mut wallet = Wallet::new(RecoveredJournal::default());
             wallet.install(&budgets);
-            wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(1) });
+            wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: Incarnation(1) });
             Edge {
                 wallet,
                 delay: *delay,
@@ -229,7 +229,7 @@ impl World {
     fn attach(&mut self, at: usize) {
         self.edges[at].cut = false;
         let incarnation = self.edges[at].wallet.current().unwrap();
-        self.edges[at].wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation });
+        self.edges[at].wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation });
     }
 
     /// Milliseconds until the condition holds; at most ten seconds.

@@ -17,7 +17,7 @@ fn only_rolling_credit_expires_including_the_rest_of_a_hold_until_central_grants
     assert_eq!(wallet.settle(running, &[(ONE, Amount(10))]).charges[0].amount, Amount(10));
     assert_eq!(free(&wallet), [0, 100]);
     flush(&mut wallet);
-    wallet.welcome(&Welcome { level: 3, era: Era(0), incarnation: FIRST });
+    wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: FIRST });
     wallet.apply_grants(&grants(row(ONE, 130)), START);
     assert_eq!(free(&wallet), [30, 100]);
 }

@@ -136,7 +136,7 @@ fn change_incarnation() -> bool {
     let call = take(&wallet, &[(ONE, HOLD), (TWO, HOLD)]);
     let mut next = grants(row(TWO, CREDIT));
     next.incarnation = Incarnation(2);
-    wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: next.incarnation });
+    wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: next.incarnation });
     wallet.apply_grants(&next, START);
     flush(&mut wallet);
     let waited = wallet.final_reports().is_empty();

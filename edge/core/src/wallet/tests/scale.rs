@@ -26,7 +26,7 @@ fn ticks_and_reports_visit_only_accounts_in_use_and_reports_are_bounded() {
     assert_eq!((edge.wallet.active_accounts(), edge.largest_report), (0, MAX_REPORT_ROWS));
 
     edge.wallet.detached();
-    edge.wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
+    edge.wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: FIRST });
     assert_eq!(edge.wallet.report(edge.now), None, "a new session repeats nothing");
     edge.call(7..=7);
     edge.wallet.update_budgets([&budget(BudgetId(100_001))], [BudgetId(9)]);
@@ -127,7 +127,7 @@ fn a_large_final_report_goes_ahead_in_pages_and_closes_at_the_same_figures() {
     let rows = accounts.map(|account| (account, WindowId(0), Amount(3))).collect();
     let whole = FinalReport { incarnation: FIRST, rows, receipts: 0 };
     edge.ledger.register(&name(), 2, None, None);
-    edge.wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(2) });
+    edge.wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: Incarnation(2) });
     let mut unpaged = edge.ledger.clone();
     let expected = unpaged.close(&name(), &whole).unwrap();
 
@@ -160,7 +160,7 @@ impl Edge {
         budgets.values().for_each(|budget| ledger.set_budget(budget));
         ledger.register(&name(), 1, None, None);
         wallet.install(&budgets);
-        wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
+        wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation: FIRST });
         Self { wallet, ledger, now: START, largest_report: 0 }
     }
 

@@ -75,7 +75,7 @@ fn no_credit_moves_during_a_recovery_or_between_eras() {
     giver.give(&request, OUTAGE);
     giver.begin_recovery();
     giver.give(&request, OUTAGE);
-    giver.welcome(&Welcome { level: 3, era: Era(1), incarnation: FIRST });
+    giver.welcome(&Welcome { level: wire::LEVEL, era: Era(1), incarnation: FIRST });
     giver.give(&request, OUTAGE);
     assert_eq!(giver.status(ONE).unwrap().free, Amount(50));
     assert!(giver.are_transfers_acked(FIRST));

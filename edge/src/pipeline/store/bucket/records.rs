@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, TenantId, WallMs};
+use base::{TenantId, WallMs};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,12 +48,10 @@ impl BucketRecords {
 
     pub(crate) async fn save(&self, SavedRecord { record, used, ancestors }: SavedRecord) -> io::Result<()> {
         let Some(first) = record.ids.first() else { return Ok(()) };
-        let whole = encode(
-            &self.bucket,
-            &BucketRecord::Record { record: Box::new(StoreRecord::clone(&record)), used, ancestors },
-        )?;
+        let whole =
+            encode(&BucketRecord::Record { record: Box::new(StoreRecord::clone(&record)), used, ancestors })?;
         let tenant = record.tenant_id();
-        let alias = encode(&self.bucket, &BucketRecord::Alias(first.clone()))?;
+        let alias = encode(&BucketRecord::Alias(first.clone()))?;
         let mut objects = Vec::new();
         for id in &record.ids {
             objects.push((
@@ -205,11 +203,8 @@ fn owner_key(id: &str) -> String {
     format!("{OWNERS}{:032x}", hash(id))
 }
 
-/// Release 0.3 cannot read a value that has a checksum.
-pub(super) fn encode(bucket: &Bucket, value: &impl Serialize) -> io::Result<Bytes> {
-    let encoded = codec::encode_state(value).map_err(super::unavailable)?;
-    let is_checked = bucket.node.host.formats().supports(Feature::CheckedStorage);
-    Ok(if is_checked { storage::with_checksum(&encoded) } else { encoded.into() })
+pub(super) fn encode(value: &impl Serialize) -> io::Result<Bytes> {
+    Ok(storage::with_checksum(&codec::encode_state(value).map_err(super::unavailable)?))
 }
 
 /// `None` if the value is damaged: with its checksum in front, it does not decode as one that has none.

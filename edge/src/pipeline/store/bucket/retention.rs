@@ -152,7 +152,7 @@ impl BucketRecords {
             *sizes = Sizes { listed: counted, added };
         }
         if counted != before.listed {
-            self.bucket.put(&key, &encode(&self.bucket, &counted.to_vec())?, Precondition::None).await?;
+            self.bucket.put(&key, &encode(&counted.to_vec())?, Precondition::None).await?;
         }
         if sources.len() > 1 || kept.len() < uses.len() {
             self.write_uses(tenant, &kept).await?;
@@ -198,7 +198,7 @@ impl BucketRecords {
             return Ok(());
         }
         let key = tenants::key(USES, tenant, &format!("{:016x}", self.bucket.node.host.random_u64()));
-        let body = encode(&self.bucket, uses)?;
+        let body = encode(uses)?;
         self.bucket.register(tenant).await?;
         self.bucket.put(&key, &body, Precondition::None).await.map(drop)
     }

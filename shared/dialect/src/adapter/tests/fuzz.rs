@@ -20,7 +20,7 @@ fn damaged_calls_are_refused_or_written_as_json() {
         ClientApi::Anthropic.read_call(place, requests::agent().to_string().as_bytes(), &mut losses).unwrap();
     let bodies = UpstreamApi::ALL.map(|target| target.write_call(&call, None, &mut losses).unwrap());
     let samples: Vec<_> = ClientApi::ALL.into_iter().zip(bodies).collect();
-    let adapters = [ApiAdapter::Responses, ApiAdapter::Bedrock, mapped(|_stream| ())];
+    let adapters = [ApiAdapter::Bedrock, mapped(|_stream| ())];
     fuzzing::check_values(|case: &Case| {
         let (api, body) = damaged(&samples, case);
         drop(openai::scan_chat(&body.clone().into()));
@@ -37,7 +37,6 @@ fn damaged_answers_are_refused_or_told_as_json() {
     let samples = ClientApi::ALL.map(|api| (api, api.write_response(&whole, &stamp())));
     fuzzing::check_values(|case: &Case| {
         let (_api, body) = damaged(&samples, case);
-        drop(ApiAdapter::Responses.to_chat_completion(&body, &STAMP));
         for target in UpstreamApi::ALL {
             drop((
                 target.upstream_error(&body),

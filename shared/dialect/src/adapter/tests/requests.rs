@@ -67,8 +67,11 @@ fn an_agents_conversation_reaches_the_responses_api() {
         "tools": [{"type": "function", "name": "ls", "parameters": {"type": "object"}, "strict": false}],
         "reasoning": {"effort": "low"},
     });
-    let lost = vec!["cache_control".into()];
-    assert_eq!(sent(&ApiAdapter::Responses, ClientApi::Anthropic, &agent()), Ok((expected, lost)));
+    let mut losses = ClientApi::Anthropic.losses();
+    let place = UrlParams::default();
+    let call = ClientApi::Anthropic.read_call(place, agent().to_string().as_bytes(), &mut losses).unwrap();
+    let sent = UpstreamApi::Responses.write_call(&call, None, &mut losses).unwrap();
+    assert_eq!(values::parse(&sent).unwrap(), expected);
 }
 
 /// An agent's request in Anthropic's API.

@@ -2,11 +2,10 @@
 //! conversation.
 
 pub(crate) mod events;
-mod read;
+pub(crate) mod read;
 mod write;
 
 use crate::canon::{ApiFeature, FeatureSupport};
-pub(crate) use read::{ResponsesStreamReader, read_response};
 pub(crate) use write::write_call;
 
 /// Returns how an upstream of this API supports a feature.

@@ -91,14 +91,6 @@ fn a_restart_takes_no_credit_from_a_budget_that_ran_low_or_whose_credit_expired(
 }
 
 #[test]
-fn a_restart_at_format_level_1_returns_all_credit() {
-    let mut world = idle_after_one_call();
-    world.restart();
-    world.begin_incarnation(1);
-    assert_eq!(world.ledger.check()[0].outstanding, Amount::ZERO);
-}
-
-#[test]
 fn renewed_credit_is_in_the_totals_only_from_the_next_call() {
     let mut world = idle_after_one_call();
     world.restart();

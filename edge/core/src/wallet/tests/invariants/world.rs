@@ -489,7 +489,7 @@ impl World {
         if let Some(wallet) = &mut node.wallet
             && node.boot == boot
         {
-            wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation });
+            wallet.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation });
             node.welcomed = wallet.current() == Some(incarnation) || node.retired;
         }
     }

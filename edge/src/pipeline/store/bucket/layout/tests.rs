@@ -25,15 +25,15 @@ const CONFIG: &str = "data = 'd'\ncentral = ['127.0.0.1:1']\nmesh = {listen = '1
 
 /// The first step leaves older edges what they read, and the second does not.
 const TWO_STEPS: &[Migration] = &[
-    Migration { level: 2, min_version: 1, run: |bucket| Box::pin(copy_to_new_keys(bucket)) },
-    Migration { level: 3, min_version: 2, run: |bucket| Box::pin(bucket.delete_prefix("old/")) },
+    Migration { level: 4, min_version: 1, run: |bucket| Box::pin(copy_to_new_keys(bucket)) },
+    Migration { level: 5, min_version: 2, run: |bucket| Box::pin(bucket.delete_prefix("old/")) },
 ];
 
 #[tokio::test(start_paused = true)]
 async fn conditions_hold_from_the_first_write_in_a_store_that_wants_bare_tags() {
     let store = TestStore::with(&[("a", "1")]);
     store.objects.lock().vendor = Vendor::Ceph;
-    let edge = store.edge("e", &[], 3);
+    let edge = store.edge("e", &[], 5);
     let first = Precondition::Version("\"1\"");
     for (only_if, body) in [(first, "2"), (first, "3"), (Precondition::Absent, "4")] {
         assert_eq!(edge.bucket.put("a", &body.into(), only_if).await.unwrap().is_some(), body == "2");
@@ -44,29 +44,28 @@ async fn conditions_hold_from_the_first_write_in_a_store_that_wants_bare_tags() 
 #[tokio::test(start_paused = true)]
 async fn an_unmarked_bucket_is_used_as_it_is_until_the_mesh_has_the_level_of_a_migration() {
     let store = TestStore::with(&[("old/a", "1")]);
-    let edge = store.edge("e", TWO_STEPS, 1);
+    let edge = store.edge("e", &TWO_STEPS[1..], 4);
     edge.sleep(3 * CHECK_INTERVAL + CHECK_INTERVAL / 2).await;
     let before = store.requests.load(Ordering::Relaxed);
     assert_eq!(edge.bucket.get("old/a").await.unwrap().unwrap().body, "1");
     assert_eq!(store.requests.load(Ordering::Relaxed), before + 1);
     assert_eq!(store.keys(), ["old/a"]);
 
-    edge.bucket.node.host.formats().raise(2);
-    edge.until(|| store.get(KEY).is_some()).await;
-    assert_eq!(store.get(KEY).unwrap(), r#"{"version":2,"min_version":1}"#);
-    assert_eq!(store.keys(), [KEY, "new/a", "old/a"]);
+    edge.bucket.node.host.formats().raise(5);
+    edge.until(|| store.get("old/a").is_none()).await;
+    assert_eq!(store.get(KEY).unwrap(), r#"{"version":2,"min_version":2}"#);
 }
 
 #[tokio::test(start_paused = true)]
 async fn edges_that_start_at_once_finish_the_migration_of_one_that_crashed() {
     let store = TestStore::with(&[("old/a", "1"), ("old/b", "2"), ("old/c", "3")]);
-    let crashing = store.edge("crashing", TWO_STEPS, 3);
+    let crashing = store.edge("crashing", TWO_STEPS, 5);
     crashing.until(|| store.get("new/a").is_some()).await;
     drop(crashing);
     assert_eq!(store.keys(), ["new/a", "old/a", "old/b", "old/c"]);
 
     store.objects.lock().fails_after_every = 5;
-    let edges = ["a", "b", "c"].map(|name| store.edge(name, TWO_STEPS, 3));
+    let edges = ["a", "b", "c"].map(|name| store.edge(name, TWO_STEPS, 5));
     edges[0]
         .until(|| store.get(KEY).is_some_and(|layout| layout == r#"{"version":3,"min_version":2}"#))
         .await;
@@ -77,7 +76,7 @@ async fn edges_that_start_at_once_finish_the_migration_of_one_that_crashed() {
 #[tokio::test(start_paused = true)]
 async fn an_edge_that_finishes_a_migration_late_does_not_lower_the_version() {
     let store = TestStore::with(&[("old/a", "1"), ("old/b", "2")]);
-    let edge = store.edge("e", &TWO_STEPS[..1], 3);
+    let edge = store.edge("e", &TWO_STEPS[..1], 5);
     edge.until(|| store.get("new/a").is_some()).await;
     let later = r#"{"version":3,"min_version":2}"#;
     store.put(KEY, later);
@@ -89,12 +88,12 @@ async fn an_edge_that_finishes_a_migration_late_does_not_lower_the_version() {
 #[tokio::test(start_paused = true)]
 async fn an_older_edge_outlasts_a_compatible_migration_and_stops_before_another_begins() {
     let store = TestStore::with(&[("old/a", "1")]);
-    let older = store.edge("older", &[], 2);
-    let newer = store.edge("newer", TWO_STEPS, 2);
+    let older = store.edge("older", &[], 4);
+    let newer = store.edge("newer", TWO_STEPS, 4);
     older.until(|| older.bucket.layout.lock().is_some_and(|layout| layout.version == 2)).await;
     assert!(older.bucket.get("old/a").await.unwrap().is_some());
 
-    newer.bucket.node.host.formats().raise(3);
+    newer.bucket.node.host.formats().raise(5);
     older.until(|| older.bucket.check().is_err()).await;
     assert!(store.get("old/a").is_some());
     assert!(older.error().unwrap().ends_with("upgrade this edge"));
@@ -113,7 +112,7 @@ async fn no_request_reaches_a_bucket_whose_layout_is_too_new_or_damaged() {
         ("", "restore it"),
     ] {
         let store = TestStore::with(&[(KEY, layout), ("old/a", "1")]);
-        let edge = store.edge("e", TWO_STEPS, 3);
+        let edge = store.edge("e", TWO_STEPS, 5);
         // The edge has not read the layout yet.
         assert!(edge.bucket.delete("old/a").await.is_err());
         edge.sleep(3 * CHECK_INTERVAL).await;
