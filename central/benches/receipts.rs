@@ -156,7 +156,7 @@ async fn register(consensus: &Consensus, edge: &Name) -> Incarnation {
         resume: None,
         last: None,
         have: None,
-        progress: base::Since(None),
+        progress: None,
     };
     let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello, issued: None.into() };
     match consensus.propose(Command::Register(who)).await.unwrap() {

@@ -63,7 +63,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
-use base::Only;
 use central_core::access::{Permission, Reach, visible_change_counts};
 use central_core::{CatalogChange, Command, CommandReply, StagedChange};
 use futures_util::StreamExt as _;
@@ -272,7 +271,7 @@ impl AdminState {
             while !part.is_empty() && proposed.len() < MAX_PARTS_IN_FLIGHT {
                 let changes = Arc::new(std::mem::replace(&mut part, take_part(&mut remaining, PART_BYTES)));
                 let staged = StagedChange::Part { upload, base, index: parts, changes };
-                proposed.push_back(self.consensus.propose(Command::Staged(Only(staged))));
+                proposed.push_back(self.consensus.propose(Command::Staged(staged)));
                 parts += 1;
             }
             match proposed.next().await {
@@ -282,6 +281,6 @@ impl AdminState {
             }
         }
         drop(remaining);
-        self.consensus.propose(Command::Staged(Only(StagedChange::Commit { upload, parts, change }))).await
+        self.consensus.propose(Command::Staged(StagedChange::Commit { upload, parts, change })).await
     }
 }

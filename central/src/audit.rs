@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, Only};
+use base::Name;
 use central_core::audit::{
     AuditActor, AuditCheckpoint, AuditCommand, AuditEvent, AuditHead, AuditKey, public_key,
 };
@@ -131,7 +131,7 @@ impl AuditLog {
     }
 
     async fn propose(&self, command: AuditCommand) -> Result<(), ProposeError> {
-        self.consensus.propose(Command::Audit(Only(Box::new(command)))).await.map(drop)
+        self.consensus.propose(Command::Audit(Box::new(command))).await.map(drop)
     }
 
     /// Commits the queued events in batches. The last batch follows `stop` at once.
@@ -147,7 +147,7 @@ impl AuditLog {
                 let is_last = self.host.timeout(BATCH_INTERVAL, stop.requested()).await.is_ok();
                 let events = self.events.lock().take(is_last || batch == BATCHES_PER_WINDOW);
                 if !events.is_empty() {
-                    let command = Command::Audit(Only(Box::new(AuditCommand::Record(events))));
+                    let command = Command::Audit(Box::new(AuditCommand::Record(events)));
                     let command = self.consensus.attributed(&scope, command);
                     while self.consensus.propose(command.clone()).await.is_err() {
                         self.host.sleep(BATCH_INTERVAL).await;

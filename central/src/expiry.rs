@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, WallMs};
+use base::{Mono, Name, WallMs};
 use central_core::identities::IdentityCommand;
 use central_core::{Command, CommandReply, EdgeNode};
 
@@ -52,7 +52,7 @@ pub(crate) async fn run(mesh: StatusCollector, regions: Arc<RegionScheduler>, is
         let mut witnesses = Witnesses::new();
         for (name, _edge) in edges.iter().filter(|(_name, edge)| !edge.left) {
             let current = reports.get(name).filter(|recent| recent.is_current(now));
-            witnesses.extend(current.map(|recent| (name.clone(), recent.latest.silent_nodes.0.clone())));
+            witnesses.extend(current.map(|recent| (name.clone(), recent.latest.silent_nodes.clone())));
         }
         let has_replacement = issuer.was_name_requested();
         let due = tracker.review(&edges, &witnesses, has_replacement, now);
@@ -67,8 +67,8 @@ pub(crate) async fn run(mesh: StatusCollector, regions: Arc<RegionScheduler>, is
 async fn expire(mesh: &StatusCollector, due: Vec<(Name, WallMs)>) {
     let (attached, _keys) = mesh.attached_edges_and_keys().await;
     for (edge, registered) in due.into_iter().filter(|(edge, _registered)| !attached.contains(edge)) {
-        let command = IdentityCommand::Expire(Only((edge.clone(), registered)));
-        match mesh.consensus.propose(Command::Identity(Only(command))).await {
+        let command = IdentityCommand::Expire((edge.clone(), registered));
+        match mesh.consensus.propose(Command::Identity(command)).await {
             Ok(CommandReply::Done) => {
                 tracing::info!(%edge, "a silent edge has expired; its credit is reserved");
             }

@@ -8,7 +8,7 @@ mod machines;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, Stamp, WallMs};
+use base::{Mono, Name, Stamp, WallMs};
 use central_core::identities::{IdentityCommand, IdentityRejection};
 use central_core::{Command, CommandRejection, CommandReply, CredentialId};
 use mesh::join::{JoinAttempt, hash, token_id};
@@ -87,7 +87,7 @@ impl NodeIssuer {
 
     async fn answer_join(self, attempt: JoinAttempt) {
         let remote = attempt.remote;
-        let response = match &attempt.request.machine.0 {
+        let response = match &attempt.request.machine {
             Some(machine) => self.join_machine(&attempt.request, machine, remote).await,
             None => self.join(&attempt.request).await,
         };
@@ -174,7 +174,7 @@ impl NodeIssuer {
                 let NodeIdentity { node, region, .. } = connection.peer();
                 let mut edges = self.consensus.read(|state| state.registry().edges.clone()).into_iter();
                 let is_last = edges.all(|(name, edge)| name == *node || edge.left || edge.region != *region);
-                let removed = if *has_bucket && is_last {
+                let removed = if has_bucket && is_last {
                     Ok(false)
                 } else {
                     let command = IdentityCommand::Deregister { edge: node.clone(), boot };
@@ -202,7 +202,7 @@ impl NodeIssuer {
 
     /// The outer error means that the command may be repeated; the inner one, that the state rejected it.
     async fn propose(&self, command: IdentityCommand) -> Result<Result<(), CommandRejection>, String> {
-        match self.consensus.propose(Command::Identity(Only(command))).await {
+        match self.consensus.propose(Command::Identity(command)).await {
             Ok(CommandReply::Refused(why)) => Ok(Err(why)),
             Ok(_done) => Ok(Ok(())),
             Err(error) => Err(error.to_string()),

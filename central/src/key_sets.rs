@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, SharedMap, WallMs};
+use base::{Mono, Name, SharedMap, WallMs};
 use central_core::{Command, CommandReply, KeySetFetch};
 use egress::Egress;
 use futures_util::StreamExt as _;
@@ -121,7 +121,7 @@ impl KeySetFetcher {
             {
                 schedule.finish(is_success, now);
             }
-            let current = self.consensus.read(|state| state.catalog().issuers.0.clone());
+            let current = self.consensus.read(|state| state.catalog().issuers.clone());
             self.follow(&issuers, &current, &mut schedules);
             issuers = current;
             let requested = self.requests.take();
@@ -168,7 +168,7 @@ impl KeySetFetcher {
         if has_changed || is_due(&issuer, self.consensus.wall()) {
             let fetch = KeySetFetch::new(&issuer, keys);
             let ids = fetch.key_ids();
-            let reply = self.consensus.propose(Command::KeySetFetched(Only(Box::new(fetch)))).await;
+            let reply = self.consensus.propose(Command::KeySetFetched(Box::new(fetch))).await;
             if has_changed && matches!(reply, Ok(CommandReply::Done)) {
                 tracing::info!(issuer = %issuer.name, keys = %ids, "an issuer has new signing keys");
             } else if has_changed {

@@ -179,7 +179,7 @@ impl LiveView {
             at,
             mesh: identity.mesh,
             setup: snapshot::MeshSetup {
-                has_limits_per_edge: !consensus.read(|state| state.identities().shares_limits.0),
+                has_limits_per_edge: !consensus.read(|state| state.identities().shares_limits),
                 store_phase: consensus.read(|state| state.usage_store().progress.phase),
                 has_clickhouse_store: self.usage.clickhouse().is_some(),
                 webhooks: Vec::new(),

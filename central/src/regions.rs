@@ -142,8 +142,8 @@ impl RegionScheduler {
             let agreed = Arc::clone(&updates.borrow_and_update());
             let table = agreed.table(&edge.region);
             let mut notice = agreed.notice(&edge.node, &edge.region);
-            notice.contexts.0.clone_from(&self.observations.lock().contexts);
-            notice.starts.0.clone_from(&starts.borrow_and_update());
+            notice.contexts.clone_from(&self.observations.lock().contexts);
+            notice.starts.clone_from(&starts.borrow_and_update());
             let notice = Some(notice);
             let update = match &last_table {
                 None => TableUpdate::Full(table.clone()),

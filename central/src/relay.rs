@@ -92,7 +92,7 @@ impl ProviderRelay {
             catalog.models.values().any(|model| {
                 !model.replicas.is_empty()
                     || model.serving.placement.is_some()
-                    || model.serving.cache_salt.0 == Some(true)
+                    || model.serving.cache_salt == Some(true)
                     || model.profile.traits.engine().is_some()
             }) || catalog.providers.values().any(|provider| provider.profile.traits.engine().is_some());
         // An edge encrypts the requests of the background responses that it suspends.

@@ -8,7 +8,7 @@ pub(crate) mod objects;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Only, Role};
+use base::Role;
 use central_core::access::sources::SourceCommand;
 use central_core::identities::IdentityCommand;
 use central_core::removal::{MemberCondition, MemberStep, NodeSet, Removal, RemovalCommand, next_step};
@@ -33,7 +33,7 @@ pub(crate) async fn run(mesh: StatusCollector) {
     loop {
         mesh.host.sleep(INTERVAL).await;
         end_expired_sources(&mesh).await;
-        let mut due = mesh.consensus.read(|state| state.registry().removals.0.clone());
+        let mut due = mesh.consensus.read(|state| state.registry().removals.clone());
         due.retain(|_target, removal| {
             mesh.consensus.is_leader() && removal.drained_at <= mesh.consensus.wall()
         });
@@ -56,7 +56,7 @@ pub(crate) async fn run(mesh: StatusCollector) {
                     .iter()
                     .any(|(role, name)| *role == Role::Central && mesh.links.live(name).is_some());
             if waited > STOP_TIMEOUT || (stop_edges(&mesh, &removal).await && !is_relaying) {
-                let finish = Command::Removal(Only(Box::new(RemovalCommand::Finish(target))));
+                let finish = Command::Removal(Box::new(RemovalCommand::Finish(target)));
                 if let Err(error) = mesh.consensus.propose(finish).await {
                     tracing::debug!(%error, "failed to finish a removal; retrying");
                 }
@@ -69,8 +69,8 @@ pub(crate) async fn run(mesh: StatusCollector) {
 async fn end_expired_sources(mesh: &StatusCollector) {
     let due = mesh.consensus.read(|state| state.sources().next_check);
     if mesh.consensus.is_leader() && due.is_some_and(|due| due <= mesh.consensus.wall()) {
-        let check = IdentityCommand::Source(Only(Box::new(SourceCommand::Check)));
-        if let Err(error) = mesh.consensus.propose(Command::Identity(Only(check))).await {
+        let check = IdentityCommand::Source(Box::new(SourceCommand::Check));
+        if let Err(error) = mesh.consensus.propose(Command::Identity(check)).await {
             tracing::debug!(%error, "failed to end the credentials of an expired source; retrying");
         }
     }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Era, Only, WallMs};
+use base::{Era, WallMs};
 use canary::{Findings, Gate, HoldReason};
 use central_core::rollouts::{RolloutChange, RolloutCommand, RolloutPhase, RolloutRecord, percent};
 use central_core::{Command, CommandReply};
@@ -43,7 +43,7 @@ pub(crate) async fn run(host: Host, consensus: Consensus, aborts: Counter) {
             let name = change.name.clone();
             let note = change.note.clone();
             let is_abort = change.phase == RolloutPhase::Aborted;
-            match consensus.propose(Command::Rollout(Only(Box::new(RolloutCommand::Change(change))))).await {
+            match consensus.propose(Command::Rollout(Box::new(RolloutCommand::Change(change)))).await {
                 Ok(CommandReply::Changed(epoch)) if is_abort => {
                     aborts.inc();
                     tracing::warn!(rollout = %name, %epoch, why = note, "a rollout is aborted");

@@ -169,7 +169,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// The associated data of a seal. No name can contain the NUL separator.
 fn associated_data(of: &CredentialId) -> Aad<Vec<u8>> {
-    let replica = of.replica.0.as_ref().map(|at| format!("\0{}\0{}", at.model, at.origin));
+    let replica = of.replica.as_ref().map(|at| format!("\0{}\0{}", at.model, at.origin));
     let place = replica.or_else(|| of.issuer_url.as_ref().map(|url| format!("\0{url}")));
     let place = place.or_else(|| {
         of.integration.as_ref().map(|used| format!("\0\0{}\0{}", used.field.path(), used.destination))

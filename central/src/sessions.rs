@@ -17,7 +17,7 @@ mod update;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Name, Only, Stamp};
+use base::{Epoch, Name, Stamp};
 use central_core::ReplicatedState;
 use runtime::{Host, Lock, StopToken};
 use tokio::sync::watch;
@@ -120,7 +120,7 @@ impl EdgeSessions {
     /// Announces the mesh's format level to the edges attached here, and ends the sessions of those that do not support it.
     pub(crate) fn level_raised(&self, level: u16) {
         self.shared.host.formats().raise(level);
-        if let Some(announcement) = encoded(&ToEdge::Level(Only(level)))
+        if let Some(announcement) = encoded(&ToEdge::Level(level))
             && let Some(refusal) = encoded(&unavailable(&too_old(level)))
         {
             self.shared.table.lock().level_raised(level, &announcement, &refusal);

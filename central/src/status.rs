@@ -251,7 +251,7 @@ impl StatusCollector {
     /// The disks of the attached edges that report them.
     pub(crate) async fn edge_disks(&self) -> BTreeMap<Name, base::disk::DiskOutlook> {
         let edges = self.views().await.edges;
-        edges.into_iter().filter_map(|(edge, health)| Some((edge, health.disk.0?))).collect()
+        edges.into_iter().filter_map(|(edge, health)| Some((edge, health.disk?))).collect()
     }
 
     /// The status of the whole mesh.
@@ -421,10 +421,10 @@ fn edge_row(name: &Name, edge: &EdgeNode, attached: Option<(Name, EdgeView)>) ->
         attached_to: central,
         epoch: seen.as_ref().and_then(|seen| seen.epoch),
         in_flight: seen.as_ref().map(|seen| seen.health.in_flight),
-        open_files: seen.as_ref().and_then(|seen| seen.health.open_files.0),
+        open_files: seen.as_ref().and_then(|seen| seen.health.open_files),
         unknown_usage_counters: seen
             .iter()
-            .flat_map(|seen| &seen.health.unknown_counters.0)
+            .flat_map(|seen| &seen.health.unknown_counters)
             .map(|(counter, model)| (counter.clone(), model.to_string()))
             .collect(),
         draining: seen.as_ref().is_some_and(|seen| seen.health.draining),
@@ -489,16 +489,16 @@ pub(crate) fn scope(scope: &BudgetScope) -> String {
     match scope {
         BudgetScope::Tenant(tenant) => format!("tenant {tenant}"),
         BudgetScope::App(tenant, app) => format!("app {tenant}/{app}"),
-        BudgetScope::KeyModel(base::Only((key, model))) => format!("model {model} of key {key}"),
+        BudgetScope::KeyModel((key, model)) => format!("model {model} of key {key}"),
         BudgetScope::Key(key) => format!("key {key}"),
         BudgetScope::Scenario(tenant, scenario) => format!("scenario {tenant}/{scenario}"),
         BudgetScope::Model(Some(tenant), model) => format!("model {model} of tenant {tenant}"),
         BudgetScope::Model(None, model) => format!("model {model}"),
         BudgetScope::Provider(provider) => format!("provider {provider}"),
         BudgetScope::Overhead(provider) => format!("overhead at provider {provider}"),
-        BudgetScope::Tenants(base::Only(None)) => "the mesh".to_owned(),
-        BudgetScope::Tenants(base::Only(Some((name, value)))) => format!("tenants with {name}={value}"),
-        BudgetScope::Shadow(model) => format!("shadow traffic to {}", model.0),
+        BudgetScope::Tenants(None) => "the mesh".to_owned(),
+        BudgetScope::Tenants(Some((name, value))) => format!("tenants with {name}={value}"),
+        BudgetScope::Shadow(model) => format!("shadow traffic to {}", model),
         BudgetScope::EachUser(tenant, None) => format!("each user of {tenant}"),
         BudgetScope::EachUser(tenant, Some(app)) => format!("each user of {tenant}/{app}"),
     }

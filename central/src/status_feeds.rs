@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Epoch, Mono, Name, Only};
+use base::{Epoch, Mono, Name};
 use bytes::Bytes;
 use central_core::Command;
 use central_core::status_feed::{FeedError, FeedErrorKind, MAX_AGE, read_document};
@@ -89,7 +89,7 @@ impl FeedPoller {
                 (None, None) => tracing::info!(provider = %name, "a status feed reports no outage"),
             }
             // The next poll proposes again whatever was not recorded.
-            drop(self.consensus.propose(Command::FeedRead(Only(Box::new(reading)))).await);
+            drop(self.consensus.propose(Command::FeedRead(Box::new(reading))).await);
         }
         (name, started + Duration::from_secs(feed.every_s.into()))
     }

@@ -4,7 +4,7 @@ pub(crate) mod schedule;
 
 use std::time::Duration;
 
-use base::{ModelName, Name, NanoUsd, Only, Role};
+use base::{ModelName, Name, NanoUsd, Role};
 use central_core::verification::{ModelFingerprint, VerificationRun};
 use central_core::{Command, CommandRejection, CommandReply};
 use mesh::PeerLinks;
@@ -144,7 +144,7 @@ impl Verifier {
             ))
         };
         for _try in 0..MAX_PROPOSALS {
-            let reply = self.consensus.propose(Command::Verified(Only(Box::new(run.clone())))).await;
+            let reply = self.consensus.propose(Command::Verified(Box::new(run.clone()))).await;
             match reply.map_err(|error: ProposeError| unrecorded(&error))? {
                 CommandReply::Refused(CommandRejection::Conflict { .. }) => {}
                 CommandReply::Superseded => return Err(unrecorded(&"the model was changed meanwhile")),

@@ -203,7 +203,7 @@ impl Caller {
 
     /// The tenant's settings for stored responses and provider ids.
     pub(crate) fn storage(&self) -> Option<&TenantStorage> {
-        self.snapshot.catalog().tenants.get(&self.principal.tenant).map(|tenant| &*tenant.storage.0)
+        self.snapshot.catalog().tenants.get(&self.principal.tenant).map(|tenant| &*tenant.storage)
     }
 
     /// The model names that the tenant is offered.
@@ -256,11 +256,10 @@ impl Caller {
         let user =
             self.end_user().map(|user| (self.external.map_or(user.0, |external| external.subject), user));
         let id = (self.principal.tenant.clone(), self.principal.app.clone());
-        let later =
-            self.snapshot.catalog().apps.get(&id).filter(|app| app.generation.0 != 0).and_then(|app| {
-                let digest = blake3::hash(format!("{}@{}", app.name, app.generation.0).as_bytes());
-                digest.to_hex().get(..32)?.parse().ok()
-            });
+        let later = self.snapshot.catalog().apps.get(&id).filter(|app| app.generation != 0).and_then(|app| {
+            let digest = blake3::hash(format!("{}@{}", app.name, app.generation).as_bytes());
+            digest.to_hex().get(..32)?.parse().ok()
+        });
         ObjectOwner { tenant: self.principal.tenant_id.clone(), app: later.unwrap_or(id.1), user }
     }
 
@@ -536,7 +535,7 @@ mod tests {
         let mut base = fixtures::catalog();
         let key = base.keys.get_mut("k1").unwrap();
         key.app = PERSONAL_APP.parse().unwrap();
-        key.edit_lifecycle(|lifecycle| lifecycle.person.0 = serde_json::from_value(person).unwrap());
+        key.edit_lifecycle(|lifecycle| lifecycle.person = serde_json::from_value(person).unwrap());
         let mut corp = Issuer::new("corp".parse().unwrap(), String::new());
         corp.sign_in = Some(issuer::SignIn::default());
         base.issuers.insert(corp.name.clone(), corp);
@@ -548,7 +547,7 @@ mod tests {
                 "paused": paused, "removed": [removed],
             });
             app.name = PERSONAL_APP.parse().unwrap();
-            app.personal_keys.0 = serde_json::from_value(terms).unwrap();
+            app.personal_keys = serde_json::from_value(terms).unwrap();
             catalog.apps.insert((app.tenant.clone(), app.name.clone()), app);
             catalog
         };
@@ -589,7 +588,7 @@ mod tests {
         assert_eq!(of("sk-test", 100).unwrap_err(), AuthError::Replaced);
         assert_eq!(of("sk-next", 200).unwrap_err(), AuthError::Expired);
 
-        catalog.keys.get_mut("k1").unwrap().edit_lifecycle(|lifecycle| lifecycle.paused.0 = true);
+        catalog.keys.get_mut("k1").unwrap().edit_lifecycle(|lifecycle| lifecycle.paused = true);
         snapshots.install(snapshots.load().stamp(), catalog.clone(), at(0));
         assert!(["sk-test", "sk-next"].into_iter().all(|key| of(key, 0).unwrap_err() == AuthError::Paused));
         catalog.keys.get_mut("k1").unwrap().revoked = true;

@@ -24,8 +24,8 @@ fn tenant(number: u64) -> Change {
         weight: 1,
         priority: Priority::Interactive,
         steering: std::sync::Arc::default(),
-        storage: Since::default(),
-        policy: Since::default(),
+        storage: Default::default(),
+        policy: Default::default(),
     }))
 }
 

@@ -29,8 +29,8 @@ fn ledger() -> (Ledger, Vec<(Name, Incarnation)>) {
             mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
-            credit: base::Since::default(),
-            user_limits: base::Since::default(),
+            credit: Default::default(),
+            user_limits: Default::default(),
         });
     }
     let mut edges = Vec::new();

@@ -100,17 +100,17 @@ pub enum CommandRejection {
     #[error("{0}")]
     InvalidSteering(String),
     /// A token, a join or a revocation conflicts with the current state.
-    #[error("{}", .0.0)]
-    Identity(Only<2, IdentityRejection>),
+    #[error("{0}")]
+    Identity(#[serde(with = "Only::<2>")] IdentityRejection),
     /// An edge must report its records before it may register.
     #[error("central has begun a new era; attach again")]
-    Unreported(Only<2, ()>),
+    Unreported(#[serde(with = "Only::<2>")] ()),
     /// A model server may not register, or a registration token cannot be issued.
-    #[error("{}", .0.0)]
-    Registration(Only<2, wire::registration::RegistrationRefusal>),
+    #[error("{0}")]
+    Registration(#[serde(with = "Only::<2>")] wire::registration::RegistrationRefusal),
     /// An admin API token cannot be created.
-    #[error("{}", .0.0)]
-    AdminToken(Only<2, crate::access::AdminTokenRejection>),
+    #[error("{0}")]
+    AdminToken(#[serde(with = "Only::<2>")] crate::access::AdminTokenRejection),
 }
 
 /// An action that central nodes must take because of a log entry.

@@ -120,7 +120,7 @@ fn has_only_stale_entries(route: &Route) -> bool {
 
 fn set_route(catalog: &mut Catalog, name: &ModelName, generation: u64) {
     if let Some(route) = catalog.routes.get_mut(name)
-        && let Some(cache) = &mut Arc::make_mut(&mut route.policy.0).cache
+        && let Some(cache) = &mut Arc::make_mut(&mut route.policy).cache
     {
         cache.generation = generation;
     }
@@ -128,6 +128,6 @@ fn set_route(catalog: &mut Catalog, name: &ModelName, generation: u64) {
 
 fn set_tenant(catalog: &mut Catalog, name: &TenantName, generation: u64) {
     if let Some(tenant) = catalog.tenants.get_mut(name) {
-        Arc::make_mut(&mut tenant.policy.0).cache_generation = generation;
+        Arc::make_mut(&mut tenant.policy).cache_generation = generation;
     }
 }

@@ -13,7 +13,7 @@ mod archive;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use base::{Name, Only, RequestId, SharedMap, Since, TenantName};
+use base::{Name, RequestId, SharedMap, Since, TenantName};
 use serde::{Deserialize, Serialize};
 use wire::idempotency::{
     ClaimConclusion, ClaimHolder, ClaimRequest, ClaimResponse, IdempotencyKey, KEY_LIFETIME, KeyClaim,
@@ -48,7 +48,8 @@ pub(crate) struct ClaimTable<const TENANT: usize = MAX_TENANT_KEYS, const ALL: u
     per_tenant: BTreeMap<TenantName, usize>,
     released: SharedMap<RequestId, ()>,
     released_by_age: VecDeque<(LogMs, RequestId)>,
-    archive: Since<3, Option<ClaimArchive>>,
+    #[serde(default, with = "Since::<3>")]
+    archive: Option<ClaimArchive>,
 }
 
 /// The request that holds an idempotency key, and the log time of its claim.
@@ -102,7 +103,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         }
         let old = self.released_by_age.iter().take_while(|(since, _)| age(*since, now) >= RELEASE_LIFETIME);
         self.evict_releases(old.take(SWEEP_BATCH).count());
-        if let Some(archive) = &mut *self.archive {
+        if let Some(archive) = &mut self.archive {
             archive.sweep(now);
         }
     }
@@ -131,7 +132,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         match self.taken.get(&claim.key) {
             None => {
                 if let Some(first) = self.archive.as_ref().and_then(|archive| archive.find(claim)) {
-                    return ClaimResponse::Archived(Only(first));
+                    return ClaimResponse::Archived(first);
                 }
                 self.archive_oldest(boot);
                 self.insert(edge, claim, boot(edge))
@@ -190,7 +191,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
     fn insert(&mut self, edge: &Name, claim: &KeyClaim, boot: Option<u64>) -> ClaimResponse {
         let KeyClaim { key, fingerprint, request } = claim.clone();
         let of_tenant = self.per_tenant.get(&key.tenant).copied().unwrap_or(0);
-        let fits = match &*self.archive {
+        let fits = match &self.archive {
             Some(archive) => self.taken.len() < ALL && archive.has_room(&key.tenant),
             None => has_room(of_tenant, self.taken.len(), TENANT, ALL),
         };

@@ -83,59 +83,59 @@ pub enum Command {
     /// Sets the placed replicas of a region that are ready, each with its model.
     SetPlacedReplicas(RegionName, Vec<(ModelName, Replica)>),
     /// One entry of a change of configuration that spans several.
-    Staged(Only<2, StagedChange>),
+    Staged(#[serde(with = "Only::<2>")] StagedChange),
     /// A change of join tokens, node names, revocations or members' hosts.
-    Identity(Only<2, IdentityCommand>),
+    Identity(#[serde(with = "Only::<2>")] IdentityCommand),
     /// A step of the leader's ACME client.
-    Acme(Only<2, Box<crate::acme::AcmeCommand>>),
+    Acme(#[serde(with = "Only::<2>")] Box<crate::acme::AcmeCommand>),
     /// A step of recovery after central has lost log entries.
-    Recover(Only<2, RecoveryCommand>),
+    Recover(#[serde(with = "Only::<2>")] RecoveryCommand),
     /// The leader read a new version of a credential from Vault.
-    RefreshCredential(Only<2, Box<CredentialRefresh>>),
+    RefreshCredential(#[serde(with = "Only::<2>")] Box<CredentialRefresh>),
     /// A change of registration tokens or of the model servers that registered themselves.
-    ServerRegistration(Only<2, Box<crate::registration::RegistrationCommand>>),
+    ServerRegistration(#[serde(with = "Only::<2>")] Box<crate::registration::RegistrationCommand>),
     /// The result of verifying a model.
-    Verified(Only<2, Box<crate::verification::VerificationRun>>),
+    Verified(#[serde(with = "Only::<2>")] Box<crate::verification::VerificationRun>),
     /// The leader read something new from a provider's status feed.
-    FeedRead(Only<2, Box<crate::status_feed::FeedReading>>),
+    FeedRead(#[serde(with = "Only::<2>")] Box<crate::status_feed::FeedReading>),
     /// A change of a canary rollout, or an edge's counts.
-    Rollout(Only<2, Box<crate::rollouts::RolloutCommand>>),
+    Rollout(#[serde(with = "Only::<2>")] Box<crate::rollouts::RolloutCommand>),
     /// A change of minted keys and their budgets, which begins no epoch.
-    ChangeKeys(Only<2, Box<crate::keys::KeyChange>>),
+    ChangeKeys(#[serde(with = "Only::<2>")] Box<crate::keys::KeyChange>),
     /// A command with the origin that its audit records name.
-    Attributed(Only<2, Box<crate::audit::AttributedCommand>>),
+    Attributed(#[serde(with = "Only::<2>")] Box<crate::audit::AttributedCommand>),
     /// A command about the audit log itself.
-    Audit(Only<2, Box<crate::audit::AuditCommand>>),
+    Audit(#[serde(with = "Only::<2>")] Box<crate::audit::AuditCommand>),
     /// A central node fetched an issuer's signing keys, which begins no epoch.
-    KeySetFetched(Only<2, Box<crate::KeySetFetch>>),
+    KeySetFetched(#[serde(with = "Only::<2>")] Box<crate::KeySetFetch>),
     /// A change of the admin API's tokens.
-    AdminToken(Only<2, crate::access::AdminTokenCommand>),
+    AdminToken(#[serde(with = "Only::<2>")] crate::access::AdminTokenCommand),
     /// A change of the console's links and sessions.
-    Console(Only<2, crate::access::ConsoleCommand>),
+    Console(#[serde(with = "Only::<2>")] crate::access::ConsoleCommand),
     /// A step of webhooks or of the Kafka export, or a change of the display currency.
-    Events(Only<2, Box<crate::events::EventCommand>>),
+    Events(#[serde(with = "Only::<2>")] Box<crate::events::EventCommand>),
     /// An operator purges cached responses.
-    PurgeCache(Only<2, Box<crate::cache_purge::CachePurge>>),
+    PurgeCache(#[serde(with = "Only::<2>")] Box<crate::cache_purge::CachePurge>),
     /// An operator approves MCP tools, or withdraws approvals.
-    ApproveTools(Only<2, Box<crate::tool_approvals::ApprovalChange>>),
+    ApproveTools(#[serde(with = "Only::<2>")] Box<crate::tool_approvals::ApprovalChange>),
     /// A step of keeping usage in ClickHouse.
-    UsageStore(Only<3, Box<crate::usage_store::UsageStoreCommand>>),
+    UsageStore(#[serde(with = "Only::<3>")] Box<crate::usage_store::UsageStoreCommand>),
     /// Sets the ledger back to the entry's time, if it is ahead.
-    RewindLedger(Only<3, ()>),
+    RewindLedger(#[serde(with = "Only::<3>")] ()),
     /// An operator sets whether nodes share the limits that have no scope.
-    ShareLimits(Only<3, bool>),
+    ShareLimits(#[serde(with = "Only::<3>")] bool),
     /// Credit that an edge gave to others, or received from them.
-    Transfers(Only<4, (Name, wire::transfers::TransferBatch)>),
+    Transfers(#[serde(with = "Only::<4>")] (Name, wire::transfers::TransferBatch)),
     /// Rolls back some objects. The change restores them from this epoch.
-    Revert(Only<4, Box<(Epoch, CatalogChange)>>),
+    Revert(#[serde(with = "Only::<4>")] Box<(Epoch, CatalogChange)>),
     /// A region gets another name from this operator.
-    RenameRegion(Only<4, Box<(crate::catalog::rename::RegionRename, String)>>),
+    RenameRegion(#[serde(with = "Only::<4>")] Box<(crate::catalog::rename::RegionRename, String)>),
     /// A step of removing a machine, a region, or a lost majority.
-    Removal(Only<4, Box<crate::removal::RemovalCommand>>),
+    Removal(#[serde(with = "Only::<4>")] Box<crate::removal::RemovalCommand>),
     /// An operator sets these restrictions of an object to the values that they already have.
-    Impose(Only<4, Box<(ObjectId, BTreeSet<String>)>>),
+    Impose(#[serde(with = "Only::<4>")] Box<(ObjectId, BTreeSet<String>)>),
     /// An operator lets edges erase content before its grace period ends.
-    Erase(Only<5, crate::tenants::retention::Erasure>),
+    Erase(#[serde(with = "Only::<5>")] crate::tenants::retention::Erasure),
 }
 
 /// An entry with more changes than this is applied off the async tasks.
@@ -166,7 +166,7 @@ impl Command {
         }
         // A shorter lifetime rewrites all personal keys of the tenant.
         let sets_terms = |change: &Change| matches!(change, Change::Put(CatalogObject::App(app)) if app.personal_keys.is_some());
-        matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))
+        matches!(self, Self::Rollback { .. } | Self::Staged(StagedChange::Commit { .. }))
             || matches!(self, Self::Revert(_) | Self::RenameRegion(_))
             || matches!(self, Self::Recover(command) if matches!(command.step, RecoveryStep::Revoke(_) | RecoveryStep::Expire(_) | RecoveryStep::Incarnations { .. }))
             || matches!(self, Self::ChangeCatalog(change) if change.changes.len() > MAX_INLINE_CHANGES || change.changes.iter().any(sets_terms))
@@ -208,7 +208,8 @@ pub struct Registration {
     /// The edge's opening message.
     pub hello: Hello,
     /// The time at which the edge's certificate was first issued, which revocations refer to.
-    pub issued: Since<2, Option<WallMs>>,
+    #[serde(default, with = "Since::<2>")]
+    pub issued: Option<WallMs>,
 }
 
 /// A change of configuration, already resolved into objects.
@@ -246,27 +247,24 @@ pub struct CredentialId {
     /// The key, or the replica; [`wire::catalog::DEFAULT_KEY`] where the provider has one without a name.
     pub key: Name,
     /// Present for the credential of a replica.
-    #[serde(default)]
-    #[schema(value_type = Option<crate::ReplicaOrigin>)]
-    pub replica: Since<2, Option<crate::ReplicaOrigin>>,
+    #[serde(default, with = "Since::<2>")]
+    pub replica: Option<crate::ReplicaOrigin>,
     /// For a client secret, the URL of the issuer that `key` names.
-    #[serde(default)]
-    #[schema(value_type = Option<String>)]
-    pub issuer_url: Since<3, Option<String>>,
+    #[serde(default, with = "Since::<3>")]
+    pub issuer_url: Option<String>,
     /// Present for a secret of the integration that `key` names.
-    #[serde(default)]
-    #[schema(value_type = Option<crate::integrations::SecretUse>)]
-    pub integration: Since<4, Option<crate::integrations::SecretUse>>,
+    #[serde(default, with = "Since::<4>")]
+    pub integration: Option<crate::integrations::SecretUse>,
 }
 
 impl fmt::Display for CredentialId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { provider, key, replica, issuer_url, integration } = self;
-        if let Some(at) = replica.0.as_ref().filter(|at| at.origin.is_empty()) {
+        if let Some(at) = replica.as_ref().filter(|at| at.origin.is_empty()) {
             write!(f, "placed replicas of model {}", at.model)
-        } else if let Some(at) = &**replica {
+        } else if let Some(at) = &*replica {
             write!(f, "replica {key} of model {}", at.model)
-        } else if let Some(used) = &**integration {
+        } else if let Some(used) = &*integration {
             write!(f, "integration {key} ({})", used.field.path())
         } else if issuer_url.is_some() {
             write!(f, "issuer {key}")
@@ -287,8 +285,8 @@ pub struct SealedSecret {
     /// The ciphertext and its tag.
     pub ciphertext: Vec<u8>,
     /// The `PATH#FIELD` in Vault from which the leader refreshes a credential.
-    #[serde(default)]
-    pub vault: Since<2, Option<String>>,
+    #[serde(default, with = "Since::<2>")]
+    pub vault: Option<String>,
 }
 
 impl fmt::Debug for SealedSecret {

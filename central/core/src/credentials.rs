@@ -4,7 +4,7 @@
 //! until one is given, and a rollback finds the one that was given for the earlier origin. The placed replicas of a model
 //! share one credential without an origin, because only a region's driver chooses their addresses.
 
-use base::{ModelName, Name, Since};
+use base::{ModelName, Name};
 use serde::{Deserialize, Serialize};
 use wire::catalog::issuer::Issuer;
 use wire::catalog::{Auth, Catalog, Model, ObjectId, Replica};
@@ -26,27 +26,27 @@ impl CredentialId {
     /// Names a key of a provider.
     #[must_use]
     pub const fn of_provider(provider: Name, key: Name) -> Self {
-        Self { provider, key, replica: Since(None), issuer_url: Since(None), integration: Since(None) }
+        Self { provider, key, replica: None, issuer_url: None, integration: None }
     }
 
     /// Names the credential of a replica at its present origin.
     #[must_use]
     pub fn of_replica(model: &ModelName, replica: &Replica) -> Self {
         let at = ReplicaOrigin { model: model.clone(), origin: origin(&replica.url) };
-        Self { replica: Since(Some(at)), ..Self::of_provider(Name::mesh(), replica.name.clone()) }
+        Self { replica: Some(at), ..Self::of_provider(Name::mesh(), replica.name.clone()) }
     }
 
     /// Names the credential that the placed replicas of a model share.
     #[must_use]
     pub fn of_placement(model: &ModelName) -> Self {
         let at = ReplicaOrigin { model: model.clone(), origin: String::new() };
-        Self { replica: Since(Some(at)), ..Self::of_provider(Name::mesh(), Name::mesh()) }
+        Self { replica: Some(at), ..Self::of_provider(Name::mesh(), Name::mesh()) }
     }
 
     /// Names the client secret of an issuer at `url`. An issuer that moves has no secret until one is given.
     #[must_use]
     pub fn of_issuer(name: &Name, url: &str) -> Self {
-        Self { issuer_url: Since(Some(url.to_owned())), ..Self::of_provider(Name::mesh(), name.clone()) }
+        Self { issuer_url: Some(url.to_owned()), ..Self::of_provider(Name::mesh(), name.clone()) }
     }
 
     /// The client secret that `issuer` uses, if any.
@@ -58,7 +58,7 @@ impl CredentialId {
     /// Whether `catalog` has the provider's key, the replica or the client that this names.
     #[must_use]
     pub fn is_used_in(&self, catalog: &Catalog) -> bool {
-        match &*self.replica {
+        match &self.replica {
             Some(at) => catalog.models.get(&at.model).is_some_and(|model| self.is_used_by(model)),
             None if self.integration.is_some() => {
                 catalog.integrations.get(&self.key).is_some_and(|one| self.is_used_by_integration(one))
@@ -75,7 +75,7 @@ impl CredentialId {
     /// # Errors
     /// A description of the expected format.
     pub fn check_format(&self, catalog: &Catalog, secret: &str) -> Result<(), String> {
-        if let Some(used) = &*self.integration {
+        if let Some(used) = &self.integration {
             return used.check(secret);
         }
         let provider = catalog.providers.get(&self.provider).filter(|_provider| self.replica.is_none());
@@ -87,8 +87,8 @@ impl CredentialId {
     /// Whether a replica of `model` is called with this credential.
     pub(crate) fn is_used_by(&self, model: &Model) -> bool {
         let uses =
-            |replica: &Replica| *replica.authenticated && Self::of_replica(&model.name, replica) == *self;
-        self.replica.0.as_ref().is_some_and(|at| at.model == model.name)
+            |replica: &Replica| replica.authenticated && Self::of_replica(&model.name, replica) == *self;
+        self.replica.as_ref().is_some_and(|at| at.model == model.name)
             && (model.replicas.iter().any(uses) || Self::used_by_placement(model).as_ref() == Some(self))
     }
 
@@ -111,7 +111,7 @@ pub(crate) fn replicas_without_credential(
             message: "is not stored; give it, or `authenticated: false`".to_owned(),
         });
     let missing = model.replicas.iter().enumerate().filter(move |(_, replica)| {
-        *replica.authenticated
+        replica.authenticated
             && !replica.is_placed()
             && !sealed(&CredentialId::of_replica(&model.name, replica))
     });

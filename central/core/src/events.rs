@@ -40,7 +40,8 @@ pub struct EventState {
     /// The events of webhooks.
     pub webhooks: WebhookState,
     /// An operator has accepted the loss of the receipts that no member has, up to this log entry.
-    pub gaps_accepted: Since<3, Revision>,
+    #[serde(with = "Since::<3>")]
+    pub gaps_accepted: Revision,
 }
 
 /// A currency with an operator's exchange rate.
@@ -85,7 +86,7 @@ pub enum Condition {
     /// One end user's account of a per-user budget. The leader's comparison ends at the first of these.
     UserThreshold(BudgetId),
     /// An open problem, as the JSON of its first event.
-    Problem(Only<4, String>),
+    Problem(#[serde(with = "Only::<4>")] String),
 }
 
 /// Tells one occurrence of a condition from the next.
@@ -170,14 +171,14 @@ pub enum EventCommand {
         failure: Option<String>,
     },
     /// Accepts the loss of receipts up to this log entry.
-    AcceptGaps(Only<3, Revision>),
+    AcceptGaps(#[serde(with = "Only::<3>")] Revision),
 }
 
 impl EventState {
     pub(crate) fn apply(&mut self, at: WallMs, command: &EventCommand) -> CommandReply {
         match command {
             EventCommand::SetCurrency(currency) => self.currency.clone_from(currency),
-            EventCommand::AcceptGaps(upto) => self.gaps_accepted.0 = self.gaps_accepted.0.max(upto.0),
+            EventCommand::AcceptGaps(upto) => self.gaps_accepted = self.gaps_accepted.max(*upto),
             EventCommand::KafkaExported(upto) => self.kafka_position = self.kafka_position.max(*upto),
             EventCommand::Observe(observation) if observation.base != self.webhooks.version => {
                 return CommandReply::Superseded;
@@ -340,7 +341,7 @@ mod tests {
 
     #[test]
     fn a_problem_keeps_its_encoding_and_needs_level_four() {
-        let condition = Condition::Problem(Only("{}".to_owned()));
+        let condition = Condition::Problem("{}".to_owned());
         assert_eq!(wire::codec::encode(&condition).unwrap(), b"\xff\x04\x06\x02{}");
         assert!(wire::codec::encode_at(&condition, 3).is_err());
     }

@@ -45,9 +45,11 @@ pub struct EpochRecord {
     pub forward: Arc<Vec<Change>>,
     /// Changes from this epoch back to the previous one.
     pub back: Vec<Change>,
-    pub kind: Since<2, EpochKind>,
+    #[serde(with = "Since::<2>")]
+    pub kind: EpochKind,
     /// The previous URLs of the webhooks that got another at the same origin. They are sealed, so `back` lacks them.
-    pub replaced_urls: Since<5, Vec<(CredentialId, SealedSecret)>>,
+    #[serde(with = "Since::<5>")]
+    pub replaced_urls: Vec<(CredentialId, SealedSecret)>,
 }
 
 /// The words before the credentials in the note of an epoch that changed nothing else.
@@ -87,7 +89,7 @@ impl EpochRecord {
     /// Whether the record stands for several epochs, of which only the last can be restored.
     #[must_use]
     pub fn is_merged(&self) -> bool {
-        self.kind.0 == EpochKind::Merged
+        self.kind == EpochKind::Merged
     }
 
     /// Whether the epoch only replaced secrets, which no rollback restores.
@@ -241,7 +243,7 @@ impl EpochHistory {
     /// Adds the newest epoch. Nodes of the first release count every epoch, and all members must reach the same state.
     pub(crate) fn push(&mut self, record: EpochRecord, level: u16) {
         self.records.push_back(record.into());
-        let is_of_tenants = |retained: &RetainedEpoch| retained.record.kind.0 != EpochKind::Operator;
+        let is_of_tenants = |retained: &RetainedEpoch| retained.record.kind != EpochKind::Operator;
         let is_counted = |retained: &RetainedEpoch| {
             level == FIRST_LEVEL || !(retained.is_automatic || is_of_tenants(retained))
         };
@@ -267,8 +269,7 @@ impl EpochHistory {
             && let Some(newest) = self.records.back_mut().filter(|newest| newest.record.epoch > base)
         {
             // The kind changes the record's size, which must equal that of the record in a decoded snapshot.
-            *newest =
-                EpochRecord { kind: Since(EpochKind::Tenant), ..EpochRecord::clone(&newest.record) }.into();
+            *newest = EpochRecord { kind: EpochKind::Tenant, ..EpochRecord::clone(&newest.record) }.into();
         }
     }
 
@@ -327,8 +328,8 @@ mod tests {
             note: String::new(),
             forward: Arc::default(),
             back: Vec::new(),
-            kind: Since(kind),
-            replaced_urls: Since::default(),
+            kind: kind,
+            replaced_urls: Default::default(),
         };
         history.push(record, 2);
         history.records.back_mut().unwrap().bytes = bytes;

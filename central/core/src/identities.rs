@@ -37,10 +37,13 @@ pub struct Identities {
     /// is here only until its binding is written.
     pub confirmed_admins: BTreeSet<Name>,
     /// Whether nodes share the limits that have no scope. It is here because nodes get it with the directory.
-    pub shares_limits: Since<3, bool>,
-    pub machines: Since<4, Machines>,
+    #[serde(with = "Since::<3>")]
+    pub shares_limits: bool,
+    #[serde(with = "Since::<4>")]
+    pub machines: Machines,
     /// The `host:port` at which each member serves the admin API to other machines.
-    pub admin_addresses: Since<4, BTreeMap<Name, String>>,
+    #[serde(with = "Since::<4>")]
+    pub admin_addresses: BTreeMap<Name, String>,
 }
 
 /// The machines that joined with `portolan serve --join`. The names of their nodes are in [`Identities::names`].
@@ -104,7 +107,8 @@ pub struct TokenTerms {
     /// The operator who created the token.
     pub by: String,
     /// Whether machines join with it. With [`Role::Central`] they obtain the sealing keys.
-    pub is_for_machines: Since<4, bool>,
+    #[serde(with = "Since::<4>")]
+    pub is_for_machines: bool,
 }
 
 /// A join token and its use so far.
@@ -146,7 +150,8 @@ pub struct RevokedIdentity {
     /// As [`Revocation::readmitted`].
     pub readmitted: Option<WallMs>,
     /// The time by which its certificates have expired, if that is known. The revocation is then dropped.
-    pub until: Since<5, Option<WallMs>>,
+    #[serde(default, with = "Since::<5>")]
+    pub until: Option<WallMs>,
 }
 
 /// A change of [`Identities`].
@@ -179,13 +184,13 @@ pub enum IdentityCommand {
     /// Releases the name of an edge that joined and never registered.
     Release(Name),
     /// Expires an edge, unless it has registered again since its registration at this time.
-    Expire(Only<3, (Name, WallMs)>),
+    Expire(#[serde(with = "Only::<3>")] (Name, WallMs)),
     /// Assigns names to a machine, and an id to its central node.
-    JoinMachine(Only<4, MachineJoin>),
+    JoinMachine(#[serde(with = "Only::<4>")] MachineJoin),
     /// Records or withdraws the address of a member's admin API.
-    SetAdminAddress(Only<4, (Name, Option<String>)>),
+    SetAdminAddress(#[serde(with = "Only::<4>")] (Name, Option<String>)),
     /// A change of the sources of credentials.
-    Source(Only<5, Box<crate::access::sources::SourceCommand>>),
+    Source(#[serde(with = "Only::<5>")] Box<crate::access::sources::SourceCommand>),
 }
 
 /// The reason why an [`IdentityCommand`] was rejected.
@@ -233,8 +238,8 @@ pub enum IdentityRejection {
     TooManyRevocations,
     #[error("the limit of {MAX_NAMES} node names is reached; free names with `portolan nodes delete`")]
     TooManyNames,
-    #[error("{}", .0.0)]
-    Machine(Only<4, MachineRejection>),
+    #[error("{0}")]
+    Machine(#[serde(with = "Only::<4>")] MachineRejection),
 }
 
 /// The reason why a machine may not join.
@@ -262,7 +267,7 @@ pub enum MachineRejection {
 
 impl From<MachineRejection> for IdentityRejection {
     fn from(why: MachineRejection) -> Self {
-        Self::Machine(Only(why))
+        Self::Machine(why)
     }
 }
 

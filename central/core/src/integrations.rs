@@ -3,7 +3,7 @@
 //! A secret is stored under its destination. An integration that moves has no secret until one is given, so nobody can
 //! read a secret by changing an address, and a rollback finds the one that was given for the earlier address.
 
-use base::{Name, Only, Since};
+use base::Name;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use wire::catalog::integration::{Integration, WebhookFormat};
@@ -150,19 +150,16 @@ impl CredentialId {
     #[must_use]
     pub fn of_integration(integration: &Integration, field: SecretField) -> Option<Self> {
         let used = SecretUse { field, destination: field.destination(integration)? };
-        Some(Self {
-            integration: Since(Some(used)),
-            ..Self::of_provider(Name::mesh(), integration.name.clone())
-        })
+        Some(Self { integration: Some(used), ..Self::of_provider(Name::mesh(), integration.name.clone()) })
     }
 
     /// Whether this names the URL of a webhook, which is a setting although it is sealed.
     pub(crate) fn is_webhook_url(&self) -> bool {
-        self.integration.0.as_ref().is_some_and(|used| used.field == SecretField::WebhookUrl)
+        self.integration.as_ref().is_some_and(|used| used.field == SecretField::WebhookUrl)
     }
 
     pub(crate) fn is_used_by_integration(&self, integration: &Integration) -> bool {
-        let used = self.integration.0.as_ref().and_then(|used| Self::of_integration(integration, used.field));
+        let used = self.integration.as_ref().and_then(|used| Self::of_integration(integration, used.field));
         used.as_ref() == Some(self)
     }
 }
@@ -195,7 +192,7 @@ pub(crate) fn missing_secrets(
     fields
         .filter(|(one, field)| CredentialId::of_integration(one, *field).is_some_and(|id| !sealed(&id)))
         .map(|(one, field)| CatalogProblem {
-            object: ObjectId::Integration(Only(one.name.clone())),
+            object: ObjectId::Integration(one.name.clone()),
             field: field.path().to_owned(),
             message: format!(
                 "is required with {}, and again when the destination changes",
@@ -209,7 +206,7 @@ pub(crate) fn missing_secrets(
 /// name would be reported to the former one's receiver.
 pub(crate) fn webhook_problems(catalog: &Catalog) -> Vec<CatalogProblem> {
     let problem = |name: &Name, field: &str, message| CatalogProblem {
-        object: ObjectId::Integration(Only(name.clone())),
+        object: ObjectId::Integration(name.clone()),
         field: field.to_owned(),
         message,
     };

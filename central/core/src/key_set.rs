@@ -32,7 +32,7 @@ impl KeySetFetch {
     /// The issuer, unless its source has changed or another fetch was recorded since this one began. A slow fetch thus
     /// never brings back a withdrawn key.
     pub(crate) fn target<'a>(&self, catalog: &'a Catalog) -> Option<&'a Issuer> {
-        catalog.issuers.0.get(&self.issuer).filter(|issuer| {
+        catalog.issuers.get(&self.issuer).filter(|issuer| {
             issuer.url == self.url
                 && issuer.key_source == self.source
                 && issuer.fetched.as_ref().map(|fetched| fetched.at) == self.replaces

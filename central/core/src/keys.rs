@@ -12,7 +12,7 @@ mod records;
 
 use std::collections::BTreeSet;
 
-use base::{Name, Only};
+use base::Name;
 use serde::{Deserialize, Serialize};
 use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectId, Owner};
 
@@ -66,7 +66,7 @@ pub fn without_epoch(command: Command, current: &Catalog) -> Command {
         return Command::ChangeCatalog(change);
     }
     let expected = touched.iter().filter_map(|id| current.object(id)).collect();
-    Command::ChangeKeys(Only(Box::new(KeyChange { expected, changes: change.changes })))
+    Command::ChangeKeys(Box::new(KeyChange { expected, changes: change.changes }))
 }
 
 /// The configuration after `changes`, unchecked.
@@ -111,7 +111,7 @@ pub fn budget_of<'a>(catalog: &'a Catalog, key: &Name) -> Option<&'a Budget> {
 pub(crate) fn carry_over(old: &mut Catalog, current: &Catalog) {
     let keys = current.keys.diff(&old.keys).map(|key| ObjectId::Key(key.key.clone()));
     let budgets = current.budgets.diff(&old.budgets).map(|budget| ObjectId::Budget(budget.key.clone()));
-    let owners = current.api_owned.0.diff(&old.api_owned.0).map(|owner| owner.key.clone());
+    let owners = current.api_owned.diff(&old.api_owned).map(|owner| owner.key.clone());
     let minted = keys
         .chain(budgets)
         .chain(owners)

@@ -104,10 +104,13 @@ pub struct Ledger {
     /// Operators' decisions, oldest first.
     decisions: VecDeque<Arc<DecisionRecord>>,
     /// Crashes that were charged, oldest first.
-    crashes: base::Since<2, VecDeque<CrashRecord>>,
-    recovery: base::Since<2, recovery::LedgerRecovery>,
+    #[serde(with = "base::Since::<2>")]
+    crashes: VecDeque<CrashRecord>,
+    #[serde(with = "base::Since::<2>")]
+    recovery: recovery::LedgerRecovery,
     /// Present from level 3 on.
-    compaction: base::Since<3, Option<Box<compaction::Compaction>>>,
+    #[serde(default, with = "base::Since::<3>")]
+    compaction: Option<Box<compaction::Compaction>>,
 }
 
 /// A budget with its accounts.
@@ -119,8 +122,10 @@ struct BudgetAccounts {
     removed: bool,
     /// Shared, because every snapshot and change of configuration clones the state, and a budget may have a million users.
     accounts: SharedMap<AccountSlot, Box<LedgerAccount>>,
-    versions: base::Since<3, versions::BudgetVersions>,
-    removal: base::Since<3, compaction::BudgetRemoval>,
+    #[serde(with = "base::Since::<3>")]
+    versions: versions::BudgetVersions,
+    #[serde(with = "base::Since::<3>")]
+    removal: compaction::BudgetRemoval,
 }
 
 /// The key of an account within a budget: the end user's hash (0 unless the budget is per user) and the window.
@@ -164,7 +169,7 @@ impl Ledger {
         if let Some(budget_accounts) = self.budgets.get_mut(&budget.id) {
             budget_accounts.budget.clone_from(budget);
             budget_accounts.removed = false;
-            budget_accounts.removal = base::Since::default();
+            budget_accounts.removal = Default::default();
         } else {
             self.budgets.insert(
                 budget.id,
@@ -172,8 +177,8 @@ impl Ledger {
                     budget: budget.clone(),
                     removed: false,
                     accounts: SharedMap::new(),
-                    versions: base::Since::default(),
-                    removal: base::Since::default(),
+                    versions: Default::default(),
+                    removal: Default::default(),
                 },
             );
         }

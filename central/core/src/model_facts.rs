@@ -268,7 +268,7 @@ fn add_surcharge(price: &mut Price, per_mille: u32) {
     for version in &mut price.versions {
         let standard = version.scaled(ServiceTier::Standard, per_mille);
         (version.rates, version.tiers) = (standard.rates, standard.tiers);
-        for service in &mut version.service_tiers.0 {
+        for service in &mut version.service_tiers {
             let own = PriceVersion {
                 rates: service.rates,
                 tiers: service.tiers.clone(),

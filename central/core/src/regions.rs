@@ -150,8 +150,8 @@ impl RegionsState {
             ids: self.ids.clone(),
             latches: self.latches.keys().cloned().collect(),
             returns: self.returns.clone(),
-            contexts: base::Since::default(),
-            starts: base::Since::default(),
+            contexts: Default::default(),
+            starts: Default::default(),
             desired_replicas: goal.map(|goal| goal.replicas.clone()).unwrap_or_default(),
         }
     }

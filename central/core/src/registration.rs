@@ -88,7 +88,7 @@ impl RegistrationCommand {
 }
 
 fn terms(model: &mut Model) -> Option<&mut RegistrationPolicy> {
-    Arc::make_mut(&mut model.policy.0).registration.as_mut()
+    Arc::make_mut(&mut model.policy).registration.as_mut()
 }
 
 pub(crate) fn token_mut<'a>(
@@ -152,7 +152,7 @@ fn add(model: &mut Model, token: &KeyHash, replica: &Replica, at: WallMs) -> Res
     let token = model.registration_token(token).ok_or_else(RegistrationRefusal::unknown_token)?;
     model.check_registration(token, replica)?;
     let mut replica = replica.clone();
-    let record = Arc::make_mut(&mut replica.policy.0).registration.as_mut();
+    let record = Arc::make_mut(&mut replica.policy).registration.as_mut();
     let record =
         record.filter(|record| record.token == token.name).ok_or_else(RegistrationRefusal::unknown_token)?;
     record.since = at;

@@ -20,7 +20,8 @@ pub struct NodeRegistry {
     /// Edges that registered, by the name in their certificate.
     pub edges: BTreeMap<Name, EdgeNode>,
     /// The removals in progress, by their targets.
-    pub removals: Since<4, BTreeMap<String, crate::removal::Removal>>,
+    #[serde(with = "Since::<4>")]
+    pub removals: BTreeMap<String, crate::removal::Removal>,
 }
 
 /// An edge's latest registration.
@@ -42,7 +43,8 @@ pub struct EdgeNode {
     /// Whether it is unlisted: it shut down gracefully, expired, was revoked or was declared lost.
     pub left: bool,
     /// Present once it has expired. A replacement may then take its name.
-    pub expiry: Since<3, Option<EdgeExpiry>>,
+    #[serde(default, with = "Since::<3>")]
+    pub expiry: Option<EdgeExpiry>,
 }
 
 /// The expiry of an edge that no node has heard from.
@@ -105,7 +107,7 @@ impl NodeRegistry {
             build: registration.hello.build.clone(),
             registered: at,
             left: false,
-            expiry: Since(None),
+            expiry: None,
         };
         match self.edges.insert(registration.edge.clone(), now) {
             None => true,

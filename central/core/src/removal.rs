@@ -24,7 +24,8 @@ pub struct Removal {
     /// The end of the drain. No node stops earlier.
     pub drained_at: WallMs,
     /// Present until the edges' stored objects have moved. No node is removed earlier.
-    pub objects: Since<5, Option<ObjectMove>>,
+    #[serde(default, with = "Since::<5>")]
+    pub objects: Option<ObjectMove>,
 }
 
 /// A removal's policy for stored objects that cannot move.
@@ -47,7 +48,8 @@ pub struct Survivors {
     /// The nodes to revoke.
     pub lost: NodeSet,
     /// The admin who takes over what the lost machines' operators created. Without one, it ends.
-    pub heir: Since<5, Option<crate::access::Principal>>,
+    #[serde(default, with = "Since::<5>")]
+    pub heir: Option<crate::access::Principal>,
 }
 
 /// A step of a removal. The text identifies it: `region NAME` or `machine NAME`.
@@ -59,7 +61,7 @@ pub enum RemovalCommand {
     /// Begins an era. A survivor writes it into its own log, together with the new membership.
     Recover(Survivors),
     /// Replaces [`Removal::objects`], unless they have moved.
-    SetMove(Only<5, (String, Option<ObjectMove>)>),
+    SetMove(#[serde(with = "Only::<5>")] (String, Option<ObjectMove>)),
 }
 
 /// A member of central, as far as a removal concerns it.

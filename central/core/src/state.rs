@@ -24,9 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::level::{FIRST_LEVEL, MIN_LEVEL};
-use base::{
-    BudgetId, Epoch, Era, Feature, Name, Only, Revision, Role, SharedMap, Since, Stamp, Unit, WallMs,
-};
+use base::{BudgetId, Epoch, Era, Feature, Name, Revision, Role, SharedMap, Since, Stamp, Unit, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::issuer::FetchedKeys;
 use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectId, Window};
@@ -69,27 +67,47 @@ pub struct ReplicatedState {
     claims: ClaimTable,
     regions: Arc<RegionsState>,
     /// Large changes of configuration whose parts are arriving.
-    uploads: Since<2, Vec<staged::StagedUpload>>,
-    identities: Since<2, Identities>,
-    acme: Since<2, Arc<AcmeState>>,
-    verifications: Since<2, crate::verification::VerificationRecords>,
-    feed_readings: Since<2, crate::status_feed::FeedReadings>,
-    rollouts: Since<2, crate::rollouts::RolloutRecords>,
-    key_records: Since<2, crate::keys::KeyRecords>,
-    audit: Since<2, crate::audit::AuditState>,
-    admin_tokens: Since<2, AdminTokens>,
-    console_sessions: Since<2, ConsoleSessions>,
-    events: Since<2, crate::events::EventState>,
-    usage_store: Since<3, crate::usage_store::UsageStoreState>,
-    used_names: Since<3, crate::tenants::UsedNames>,
+    #[serde(with = "Since::<2>")]
+    uploads: Vec<staged::StagedUpload>,
+    #[serde(with = "Since::<2>")]
+    identities: Identities,
+    #[serde(with = "Since::<2>")]
+    acme: Arc<AcmeState>,
+    #[serde(with = "Since::<2>")]
+    verifications: crate::verification::VerificationRecords,
+    #[serde(with = "Since::<2>")]
+    feed_readings: crate::status_feed::FeedReadings,
+    #[serde(with = "Since::<2>")]
+    rollouts: crate::rollouts::RolloutRecords,
+    #[serde(with = "Since::<2>")]
+    key_records: crate::keys::KeyRecords,
+    #[serde(with = "Since::<2>")]
+    audit: crate::audit::AuditState,
+    #[serde(with = "Since::<2>")]
+    admin_tokens: AdminTokens,
+    #[serde(with = "Since::<2>")]
+    console_sessions: ConsoleSessions,
+    #[serde(with = "Since::<2>")]
+    events: crate::events::EventState,
+    #[serde(with = "Since::<3>")]
+    usage_store: crate::usage_store::UsageStoreState,
+    #[serde(with = "Since::<3>")]
+    used_names: crate::tenants::UsedNames,
     /// The log clock at the last step of compaction.
-    compacted: Since<3, Option<LogMs>>,
-    deleted_apps: Since<3, crate::tenants::apps::DeletedApps>,
-    renamed_regions: Since<4, BTreeMap<base::RegionName, base::RegionName>>,
-    imposed: Since<4, crate::access::ImposedRestrictions>,
-    sources: Since<5, crate::access::sources::Sources>,
-    retention: Since<5, crate::tenants::retention::Retention>,
-    corrections: Since<5, crate::corrections::Corrections>,
+    #[serde(default, with = "Since::<3>")]
+    compacted: Option<LogMs>,
+    #[serde(with = "Since::<3>")]
+    deleted_apps: crate::tenants::apps::DeletedApps,
+    #[serde(with = "Since::<4>")]
+    renamed_regions: BTreeMap<base::RegionName, base::RegionName>,
+    #[serde(with = "Since::<4>")]
+    imposed: crate::access::ImposedRestrictions,
+    #[serde(with = "Since::<5>")]
+    sources: crate::access::sources::Sources,
+    #[serde(with = "Since::<5>")]
+    retention: crate::tenants::retention::Retention,
+    #[serde(with = "Since::<5>")]
+    corrections: crate::corrections::Corrections,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -128,7 +146,7 @@ impl ReplicatedState {
             single => self.apply_with_sources(now, single, &mut effects, &mut records),
         };
         if effects.iter().any(|effect| matches!(effect, StateEffect::Receipts(_))) {
-            self.usage_store.0.record_logged(revision);
+            self.usage_store.record_logged(revision);
         }
         self.merge_published(&mut effects);
         self.compact(now, &mut effects);
@@ -179,7 +197,7 @@ impl ReplicatedState {
             Command::Leave { edge, boot } => self.leave(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
             Command::ChangeKeys(change) => self.change_keys(now, change, effects),
-            Command::Impose(named) => self.imposed.0.record(&self.catalog, named, self.level),
+            Command::Impose(named) => self.imposed.record(&self.catalog, named, self.level),
             Command::KeySetFetched(fetch) => self.record_key_set(now, fetch, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Acme(command) => self.change_acme(command, effects),
@@ -195,7 +213,7 @@ impl ReplicatedState {
             Command::RenameRegion(rename) => self.rename_region(now, rename, effects),
             Command::RaiseLevel { to } => self.raise_level(now, *to, effects),
             Command::ShareLimits(is_shared) => {
-                self.identities.shares_limits = Since(is_shared.0);
+                self.identities.shares_limits = *is_shared;
                 self.nodes_changed(now, effects);
                 CommandReply::Done
             }
@@ -221,7 +239,7 @@ impl ReplicatedState {
             Command::Removal(command) => self.remove_nodes(now, command, effects),
             Command::UsageStore(command) => self.change_usage_store(now, command, effects),
             Command::Ship(next) => self.shipment.advance(next),
-            Command::Events(command) => self.events.0.apply(now.at, command),
+            Command::Events(command) => self.events.apply(now.at, command),
             Command::Claims { edge, request } => {
                 let boot = |edge: &Name| {
                     self.registry.edges.get(edge).filter(|node| !node.left).map(|node| node.boot)
@@ -250,7 +268,7 @@ impl ReplicatedState {
         if requested > self.level() {
             // Only a new mesh has no members yet. An upgraded or restored one keeps its limits per node.
             if Feature::SharedLimits.exists_at(requested) && self.registry.members.is_empty() {
-                self.identities.shares_limits = Since(true);
+                self.identities.shares_limits = true;
             }
             self.level = requested;
             effects.push(StateEffect::LevelRaised(requested));
@@ -397,7 +415,7 @@ impl ReplicatedState {
     /// The state of webhooks, the Kafka export and the display currency.
     #[must_use]
     pub const fn events(&self) -> &crate::events::EventState {
-        &self.events.0
+        &self.events
     }
 
     /// Changes since an edge's configuration, epoch by epoch; `None` when it needs a full snapshot. Those outside epochs
@@ -422,11 +440,11 @@ impl ReplicatedState {
     /// The ACME account and the listener certificates.
     #[must_use]
     pub fn acme(&self) -> Arc<AcmeState> {
-        Arc::clone(&self.acme.0)
+        Arc::clone(&self.acme)
     }
 
     fn change_acme(&mut self, command: &AcmeCommand, effects: &mut Vec<StateEffect>) -> CommandReply {
-        if !Arc::make_mut(&mut self.acme.0).apply(command) {
+        if !Arc::make_mut(&mut self.acme).apply(command) {
             return CommandReply::Superseded;
         }
         effects.push(StateEffect::AcmeChanged);
@@ -445,12 +463,11 @@ impl ReplicatedState {
             return CommandReply::Unchanged(epoch);
         };
         issuer.fetched = Some(Arc::new(FetchedKeys { at: now.at, keys: fetch.keys.clone() }));
-        let change = Change::Put(CatalogObject::Issuer(Only(issuer)));
+        let change = Change::Put(CatalogObject::Issuer(issuer));
         let mut next = Catalog::clone(&self.catalog);
         next.apply(change.clone());
         self.catalog = self.catalog.successor(next);
-        self.key_records
-            .record_change(now.stamp, std::iter::once(ObjectId::Issuer(Only(fetch.issuer.clone()))));
+        self.key_records.record_change(now.stamp, std::iter::once(ObjectId::Issuer(fetch.issuer.clone())));
         effects.push(StateEffect::Published { stamp: now.stamp, from: epoch, epoch, changes: vec![change] });
         CommandReply::Done
     }
@@ -458,24 +475,24 @@ impl ReplicatedState {
     /// The console's links and sessions.
     #[must_use]
     pub const fn console_sessions(&self) -> &ConsoleSessions {
-        &self.console_sessions.0
+        &self.console_sessions
     }
 
     fn change_console_sessions(&mut self, now: ApplyTime, command: &ConsoleCommand) -> CommandReply {
-        self.console_sessions.0.apply(now.at, command);
+        self.console_sessions.apply(now.at, command);
         CommandReply::Done
     }
 
     /// The admin API's tokens.
     #[must_use]
     pub const fn admin_tokens(&self) -> &AdminTokens {
-        &self.admin_tokens.0
+        &self.admin_tokens
     }
 
     fn change_admin_tokens(&mut self, now: ApplyTime, command: &AdminTokenCommand) -> CommandReply {
-        match self.admin_tokens.0.apply(now.at, command) {
+        match self.admin_tokens.apply(now.at, command) {
             Ok(()) => CommandReply::Done,
-            Err(why) => CommandReply::Refused(CommandRejection::AdminToken(Only(why))),
+            Err(why) => CommandReply::Refused(CommandRejection::AdminToken(why)),
         }
     }
 

@@ -128,7 +128,7 @@ fn set_outage(catalog: &mut Catalog, provider: &Name, known: Option<&StatusFeed>
     let outage = known.filter(|known| is_same_source(known, feed)).and_then(|known| known.outage.clone());
     if feed.outage != outage
         && let Some(provider) = catalog.providers.get_mut(provider)
-        && let Some(feed) = &mut Arc::make_mut(&mut provider.policy.0).status_feed
+        && let Some(feed) = &mut Arc::make_mut(&mut provider.policy).status_feed
     {
         feed.outage = outage;
     }

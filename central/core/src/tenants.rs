@@ -105,7 +105,7 @@ pub(crate) fn removal_warning(id: &ObjectId) -> Option<String> {
 }
 
 fn set_generation(catalog: &mut Catalog, name: &TenantName, generation: u64) {
-    if let Some(tenant) = catalog.tenants.get_mut(name).filter(|one| one.policy.generation.0 != generation) {
-        Arc::make_mut(&mut tenant.policy.0).generation.0 = generation;
+    if let Some(tenant) = catalog.tenants.get_mut(name).filter(|one| one.policy.generation != generation) {
+        Arc::make_mut(&mut tenant.policy).generation = generation;
     }
 }

@@ -86,7 +86,7 @@ pub(crate) fn carry_over(next: &mut Catalog, current: &Catalog) {
 }
 
 fn server_mut<'a>(catalog: &'a mut Catalog, name: &ModelName) -> Option<&'a mut McpServer> {
-    Arc::make_mut(&mut catalog.models.get_mut(name)?.policy.0).mcp.as_mut().map(Arc::make_mut)
+    Arc::make_mut(&mut catalog.models.get_mut(name)?.policy).mcp.as_mut().map(Arc::make_mut)
 }
 
 pub(crate) fn check_tool_name(name: &str) -> Result<(), String> {

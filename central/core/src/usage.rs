@@ -49,7 +49,8 @@ pub struct UsageTotal {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageTotals {
     totals: SharedMap<UsageKey, UsageTotal>,
-    deleted: base::Since<3, deleted::DeletedKeys>,
+    #[serde(with = "base::Since::<3>")]
+    deleted: deleted::DeletedKeys,
 }
 
 impl UsageTotals {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::{Amount, Era, Incarnation, Name, Only, RegionName, RequestId, Revision, WallMs};
+use base::{Amount, Era, Incarnation, Name, RegionName, RequestId, Revision, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Charge, Receipt, ReceiptBatch, ReceiptKind};
 
@@ -58,7 +58,7 @@ pub enum UsageStoreCommand {
 
 impl From<UsageStoreCommand> for Command {
     fn from(command: UsageStoreCommand) -> Self {
-        Self::UsageStore(Only(Box::new(command)))
+        Self::UsageStore(Box::new(command))
     }
 }
 
@@ -127,7 +127,7 @@ pub fn key_totals<'a>(receipts: impl Iterator<Item = &'a Receipt>) -> Vec<(u64, 
     let mut totals = BTreeMap::new();
     for one in receipts {
         let slice = one.at.as_millis() / SPEND_SLICE_MS;
-        let key = (&one.key, &one.model, &one.tenant, one.tenant_generation.0, &one.app, one.kind, slice);
+        let key = (&one.key, &one.model, &one.tenant, one.tenant_generation, &one.app, one.kind, slice);
         let (count, sum) = totals.entry(key).or_insert_with(|| (0_u64, empty_sum(one)));
         *count += 1;
         sum.at = sum.at.max(one.at);
@@ -137,7 +137,7 @@ pub fn key_totals<'a>(receipts: impl Iterator<Item = &'a Receipt>) -> Vec<(u64, 
         sum.usage.output = sum.usage.output.saturating_add(one.usage.output);
         if lacks_provider_price(one) {
             sum.provider.clone_from(&one.provider);
-            sum.routing.unpriced.0 = true;
+            sum.routing.unpriced = true;
         }
         if totals.len() >= MAX_KEY_TOTALS {
             break;
@@ -149,7 +149,7 @@ pub fn key_totals<'a>(receipts: impl Iterator<Item = &'a Receipt>) -> Vec<(u64, 
 /// Whether a provider bills a request that had no price. A self-hosted model needs none.
 #[must_use]
 pub const fn lacks_provider_price(receipt: &Receipt) -> bool {
-    receipt.routing.0.unpriced.0 && receipt.provider.is_some()
+    receipt.routing.unpriced && receipt.provider.is_some()
 }
 
 fn empty_sum(of: &Receipt) -> Receipt {

@@ -210,6 +210,6 @@ fn set_verified(catalog: &mut Catalog, name: &ModelName, is_verified: bool) {
     if catalog.models.get(name).is_some_and(|model| model.policy.verification.is_verified != is_verified)
         && let Some(model) = catalog.models.get_mut(name)
     {
-        Arc::make_mut(&mut model.policy.0).verification.is_verified = is_verified;
+        Arc::make_mut(&mut model.policy).verification.is_verified = is_verified;
     }
 }

@@ -71,7 +71,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use base::{KeyHash, Name, Only};
+use base::{KeyHash, Name};
 use serde::{Deserialize, Serialize};
 use settings::shape::Field;
 use settings::{FieldReader, SettingError, SettingNode, SettingValue, SourcePosition, redact};
@@ -334,18 +334,16 @@ fn declaration(kind: ObjectKind) -> (&'static [Field], ReadObject) {
             (Route::FIELDS, |of, context| routes::read(of, context.source).map(Object::Route))
         }
         ObjectKind::Budget => (budgets::FIELDS, budgets::budget),
-        ObjectKind::Issuer => {
-            (Issuer::FIELDS, |of, context| issuers::read(of, context).map(Only).map(Object::Issuer))
-        }
+        ObjectKind::Issuer => (Issuer::FIELDS, |of, context| issuers::read(of, context).map(Object::Issuer)),
         ObjectKind::RoleBinding => {
-            (RoleBinding::FIELDS, |of, _| role_bindings::read(of).map(Only).map(Object::RoleBinding))
+            (RoleBinding::FIELDS, |of, _| role_bindings::read(of).map(Object::RoleBinding))
         }
-        ObjectKind::Region => (Region::FIELDS, |of, _| regions::read(of).map(Only).map(Object::Region)),
+        ObjectKind::Region => (Region::FIELDS, |of, _| regions::read(of).map(Object::Region)),
         ObjectKind::Guardrail => (guardrails::FIELDS, guardrails::read),
         ObjectKind::Prompt => (prompts::FIELDS, prompts::read),
-        ObjectKind::DnsZone => (ManagedZone::FIELDS, |of, _| dns::read(of).map(Only).map(Object::DnsZone)),
+        ObjectKind::DnsZone => (ManagedZone::FIELDS, |of, _| dns::read(of).map(Object::DnsZone)),
         ObjectKind::Integration => (Integration::FIELDS, |of, context| {
-            integrations::read(of, context).map(Arc::new).map(Only).map(Object::Integration)
+            integrations::read(of, context).map(Arc::new).map(Object::Integration)
         }),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, WallMs};
+use base::{Mono, Name, WallMs};
 use central_core::acme::{AcmeAccount, AcmeChange, AcmeCommand, AcmeState, IssuedChain, ManagedCertificate};
 use central_core::{Command, CommandReply, CredentialId, ReplicatedState, SealedSecret};
 use egress::UpstreamTls;
@@ -256,7 +256,7 @@ impl CertificateIssuer {
 
     pub(super) async fn commit(&mut self, change: AcmeChange) -> Result<(), OrderError> {
         let command = AcmeCommand { base: self.state.version, change };
-        match self.consensus.propose(Command::Acme(Only(Box::new(command.clone())))).await {
+        match self.consensus.propose(Command::Acme(Box::new(command.clone()))).await {
             Ok(CommandReply::Done) => {
                 self.state.apply(&command);
                 Ok(())

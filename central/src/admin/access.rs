@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Only, Role, TenantName};
+use base::{Role, TenantName};
 use central_core::Command;
 use central_core::access::{
     self, ChangeAuthority, Denial, Grants, ImposedRestrictions, Permission, Principal, Reach, SecretOrigin,
@@ -129,7 +129,7 @@ impl AdminState {
             access::tenant_of(&catalog, &object).filter(|tenant| binds_one_key && self.has_admin(tenant));
         names.retain(|name| !imposed.contains(id, name));
         if !names.is_empty() && catalog.owner(id) == Owner::Api {
-            let command = Command::Impose(Only(Box::new((id.clone(), names))));
+            let command = Command::Impose(Box::new((id.clone(), names)));
             self.propose_change(command).await.map_err(|error| AdminError::unknown(&error.to_string()))?;
         }
         Ok(tenant.map(|tenant| {

@@ -151,7 +151,7 @@ impl BudgetQuery {
 fn covers_key(catalog: &Catalog, budget: &Budget, name: &Name) -> bool {
     let key = || catalog.keys.get(name);
     match &budget.scope {
-        BudgetScope::Key(of) | BudgetScope::KeyModel(base::Only((of, _))) => of == name,
+        BudgetScope::Key(of) | BudgetScope::KeyModel((of, _)) => of == name,
         BudgetScope::App(tenant, app) => key().is_some_and(|key| key.tenant == *tenant && key.app == *app),
         BudgetScope::Tenant(tenant) => key().is_some_and(|key| key.tenant == *tenant),
         scope => key()

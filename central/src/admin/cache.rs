@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{NanoUsd, Only};
+use base::NanoUsd;
 use central_core::access::Permission::{Operate, ReadMesh};
 use central_core::cache_purge::{CachePurge, PurgeScope};
 use central_core::{Command, ReplicatedState};
@@ -86,5 +86,5 @@ fn plan_purge(current: &Catalog, routes: &PurgeScope, purge: &CachePurge) -> Res
     }
     let extent = if matches!(purge.scope, PurgeScope::Tenant(_)) { " on every route" } else { "" };
     let text = format!("purged the cached responses of {}{extent}", purge.scope);
-    Ok(ChangeStep::Propose(Command::PurgeCache(Only(Box::new(purge.clone()))), text))
+    Ok(ChangeStep::Propose(Command::PurgeCache(Box::new(purge.clone())), text))
 }

@@ -292,7 +292,7 @@ impl AdminState {
         let same = |credential: &PlainCredential| {
             let sealed = known
                 .get(&credential.of)
-                .filter(|sealed| keys.is_newest(sealed) && sealed.vault.0 == credential.vault);
+                .filter(|sealed| keys.is_newest(sealed) && sealed.vault == credential.vault);
             let opened = sealed.and_then(|sealed| keys.open(&credential.of, sealed).ok());
             opened.as_ref() == Some(&credential.secret)
         };

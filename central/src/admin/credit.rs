@@ -4,7 +4,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Amount, Incarnation, Name, Only, UserHash};
+use base::{Amount, Incarnation, Name, UserHash};
 use central_core::access::Permission;
 use central_core::ledger::{self, Decision, DecisionKind, IncarnationId, Ledger};
 use central_core::{Command, CommandReply};
@@ -191,7 +191,7 @@ impl AdminState {
             }
         }
         let kind = if !refund && self.consensus.read(|state| state.supports(base::Feature::Statements)) {
-            DecisionKind::Reserve(Only((edge, incarnation)))
+            DecisionKind::Reserve((edge, incarnation))
         } else {
             DecisionKind::Lost { edge, incarnation, refund }
         };
@@ -212,7 +212,7 @@ impl AdminState {
                 of.edge, of.incarnation.0
             )));
         }
-        self.decide(by, DecisionKind::RefundCrash(Only(of)), id_and_reason).await
+        self.decide(by, DecisionKind::RefundCrash(of), id_and_reason).await
     }
 
     pub(super) async fn decide(
@@ -267,9 +267,9 @@ fn to_response(ledger: &Ledger, decided: &ledger::DecisionRecord) -> api::Decisi
     let (action, edge) = match &decision.kind {
         DecisionKind::Lost { edge, refund: false, .. } => (api::DecisionAction::WriteOff, Some(edge.clone())),
         DecisionKind::Lost { edge, refund: true, .. } => (api::DecisionAction::Refund, Some(edge.clone())),
-        DecisionKind::Reserve(Only((edge, _))) => (api::DecisionAction::Reserve, Some(edge.clone())),
+        DecisionKind::Reserve((edge, _)) => (api::DecisionAction::Reserve, Some(edge.clone())),
         DecisionKind::Reprice(_) => (api::DecisionAction::Reprice, None),
-        DecisionKind::RefundCrash(Only(of)) => (api::DecisionAction::RefundCrash, Some(of.edge.clone())),
+        DecisionKind::RefundCrash(of) => (api::DecisionAction::RefundCrash, Some(of.edge.clone())),
         DecisionKind::Correct { credit: false, .. } | DecisionKind::CorrectUser { credit: false, .. } => {
             (api::DecisionAction::Charge, None)
         }

@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use base::{NanoUsd, Only, WallMs};
+use base::{NanoUsd, WallMs};
 use central_core::Command;
 use central_core::access::Permission;
 use central_core::events::{DisplayCurrency, EventCommand};
@@ -63,7 +63,7 @@ async fn commit(
     currency: Option<DisplayCurrency>,
 ) -> ApiResult<api::CurrencyResponse> {
     let shown = currency.as_ref().map(row);
-    let command = Command::Events(Only(Box::new(EventCommand::SetCurrency(currency))));
+    let command = Command::Events(Box::new(EventCommand::SetCurrency(currency)));
     let done = admin.consensus.propose(command).await.map_err(AdminError::from);
     audit(by, "set currency", shown.as_ref().map_or("USD", |shown| shown.code.as_str()), &done);
     done.map(|_reply| Json(api::CurrencyResponse { currency: shown }))

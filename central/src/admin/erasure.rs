@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Feature, Only, TenantName};
+use base::{Feature, TenantName};
 use central_core::access::Permission::Administer;
 use central_core::tenants::retention::Erasure;
 use central_core::{Command, ReplicatedState};
@@ -48,7 +48,7 @@ impl AdminState {
             return Ok(done);
         }
         if self.consensus.read(|state| state.supports(Feature::ObjectRetention)) {
-            let erasure = Command::Erase(Only(Erasure::Deletion(done.epoch)));
+            let erasure = Command::Erase(Erasure::Deletion(done.epoch));
             self.consensus.propose(erasure).await.map_err(|error| {
                 AdminError::unknown(&format!(
                     "it is deleted, but its content may be kept ({error}); `portolan tenants erase` erases a tenant's"
@@ -76,7 +76,7 @@ impl AdminState {
         }
         let changed = self.consensus.read(|state| state.retention().has_tenant(name));
         let text = if changed {
-            self.consensus.propose(Command::Erase(Only(Erasure::Tenant(name.clone())))).await?;
+            self.consensus.propose(Command::Erase(Erasure::Tenant(name.clone()))).await?;
             format!(
                 "edges erase the content of former tenants named {name}, and what a present one's settings exclude; a stopped \
                  edge does so when it returns"

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::{Feature, Name, Only, RegionName, Role};
+use base::{Feature, Name, RegionName, Role};
 use central_core::removal::{MemberStep, NodeSet, ObjectMove, Removal, RemovalCommand};
 use central_core::{Command, CommandReply};
 use futures_util::StreamExt as _;
@@ -52,7 +52,7 @@ impl AdminState {
 
     /// Lets a removal that has begun give up the objects that cannot move.
     pub(super) async fn force_move(&self, target: &str) -> Result<(), AdminError> {
-        let objects = self.consensus.read(|state| state.registry().removals.get(target)?.objects.0);
+        let objects = self.consensus.read(|state| state.registry().removals.get(target)?.objects);
         if objects == Some(ObjectMove::Required) {
             self.consensus.propose(set_move(target, Some(ObjectMove::Forced))).await?;
         }
@@ -145,7 +145,7 @@ impl AdminState {
         let objects = Some(ObjectMove::Required).into();
         let removal =
             Removal { nodes, running_edges, region: None, drained_at: self.consensus.wall(), objects };
-        let begin = Command::Removal(Only(Box::new(RemovalCommand::Begin(target.to_owned(), removal))));
+        let begin = Command::Removal(Box::new(RemovalCommand::Begin(target.to_owned(), removal)));
         match self.consensus.propose(begin).await? {
             CommandReply::Refused(why) => Err(why.into()),
             _done => Ok(true),

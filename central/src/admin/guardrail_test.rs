@@ -63,7 +63,7 @@ fn read_draft(catalog: &Catalog, fields: Map<String, Value>) -> Result<Option<Gu
         AdminError::invalid("the guardrail is not valid:", faults.into_iter().map(without_position).collect())
     })?;
     Ok(parsed.objects.into_iter().find_map(|object| match object {
-        CatalogObject::Guardrail(guardrail) => Some(guardrail.0),
+        CatalogObject::Guardrail(guardrail) => Some(guardrail),
         _other => None,
     }))
 }

@@ -9,7 +9,7 @@ use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
 use axum::{Extension, Router};
-use base::{KeyHash, Name, Only, RegionName, Role, WallMs};
+use base::{KeyHash, Name, RegionName, Role, WallMs};
 use central_core::access::Permission;
 use central_core::audit::{AuditActor, AuditEvent};
 use central_core::identities::{IdentityCommand, IdentityRejection, TokenRecord, TokenTerms};
@@ -183,7 +183,7 @@ impl AdminState {
     }
 
     pub(super) async fn change_identities(&self, command: IdentityCommand) -> Result<(), AdminError> {
-        match self.consensus.propose(Command::Identity(Only(command))).await? {
+        match self.consensus.propose(Command::Identity(command)).await? {
             CommandReply::Refused(why) => Err(why.into()),
             _done => Ok(()),
         }
@@ -451,6 +451,6 @@ fn token_row(hash: &KeyHash, token: TokenRecord, now: WallMs) -> api::TokenRow {
         uses,
         expires,
         by,
-        machine: is_for_machines.0,
+        machine: is_for_machines,
     }
 }

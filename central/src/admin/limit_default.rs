@@ -2,7 +2,6 @@
 
 use axum::Extension;
 use axum::extract::State;
-use base::Only;
 use central_core::Command;
 use central_core::access::Permission::{Administer, ReadMesh};
 
@@ -25,7 +24,7 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn read(State(admin): SharedState) -> ApiResult<api::LimitsResponse> {
     let (is_shared, catalog) =
-        admin.consensus.read(|state| (state.identities().shares_limits.0, state.shared_catalog()));
+        admin.consensus.read(|state| (state.identities().shares_limits, state.shared_catalog()));
     let default = if is_shared { LimitDefault::Shared } else { LimitDefault::Edge };
     Ok(Json(api::LimitsResponse { default, unscoped: count_unscoped(&catalog) }))
 }
@@ -40,7 +39,7 @@ async fn change(
     let done = admin
         .commit_change(&by, |_current| async move {
             Ok(ChangeStep::Propose(
-                Command::ShareLimits(Only(is_shared)),
+                Command::ShareLimits(is_shared),
                 format!("limits without a scope are {counted}"),
             ))
         })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{ModelName, Only};
+use base::ModelName;
 use central_core::Command;
 use central_core::access::Permission::{Administer, ReadMesh};
 use central_core::tool_approvals::ApprovalChange;
@@ -165,6 +165,6 @@ fn plan_approvals(current: &Catalog, change: &ApprovalChange) -> Result<ChangeSt
     change.apply(&mut next).map_err(|why| AdminError::unprocessable(redact(&why)))?;
     Ok(match next.models == current.models {
         true => ChangeStep::Unchanged("no approval changes".to_owned()),
-        false => ChangeStep::Propose(Command::ApproveTools(Only(Box::new(change.clone()))), change.note()),
+        false => ChangeStep::Propose(Command::ApproveTools(Box::new(change.clone())), change.note()),
     })
 }

@@ -127,8 +127,8 @@ impl AdminState {
 /// Refuses if an edge knows of another cluster, or knows that the caller is revoked.
 fn check_edges(answers: &EdgeAnswers, era: Era, by: &Actor) -> Result<(), AdminError> {
     let (Principal::Certificate(operator)
-    | Principal::BoundCertificate(base::Only(operator))
-    | Principal::Member(base::Only(operator))) = &by.principal
+    | Principal::BoundCertificate(operator)
+    | Principal::Member(operator)) = &by.principal
     else {
         return Err(AdminError::forbidden(
             "a recovery needs an admin's certificate; run it on a surviving machine",

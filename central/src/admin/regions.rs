@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Only, RegionName};
+use base::RegionName;
 use central_core::access::Permission;
 use central_core::catalog::rename::RegionRename;
 use central_core::regions::{LatchCause, Rollout, SteerCommand};
@@ -170,10 +170,7 @@ impl AdminState {
                 "an edge is running; stop the gateway, and start it with `portolan serve --region {to}`"
             )));
         }
-        Ok(ChangeStep::Propose(
-            Command::RenameRegion(Only(Box::new((rename.clone(), by.name.clone())))),
-            text,
-        ))
+        Ok(ChangeStep::Propose(Command::RenameRegion(Box::new((rename.clone(), by.name.clone()))), text))
     }
 
     async fn order(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Name, Only, RegionName, Role};
+use base::{Name, RegionName, Role};
 use central_core::access::Permission;
 use central_core::regions::SteerCommand;
 use central_core::removal::{MemberStep, NodeSet, Removal, RemovalCommand, stranded_calls};
@@ -37,7 +37,7 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn list(State(admin): SharedState) -> ApiResult<Vec<api::PendingRemoval>> {
     admin.consensus.read_index().await?;
     let mut rows = Vec::new();
-    for (target, removal) in admin.consensus.read(|state| state.registry().removals.0.clone()) {
+    for (target, removal) in admin.consensus.read(|state| state.registry().removals.clone()) {
         let step = match member_step(&admin.overview.members().await, &removal.nodes) {
             _any if admin.consensus.wall() < removal.drained_at => "moving traffic to other regions",
             _any if removal.objects.is_some() => "moving stored objects to other edges",
@@ -155,7 +155,7 @@ impl AdminState {
         }
         let removal = Removal { nodes, running_edges, region: request.region.clone(), drained_at, objects };
         let begin = RemovalCommand::Begin(target.to_owned(), removal);
-        self.commit_removal_step(Command::Removal(Only(Box::new(begin)))).await
+        self.commit_removal_step(Command::Removal(Box::new(begin))).await
     }
 
     fn check_region(&self, region: &RegionName, leaving: &NodeSet, force: bool) -> Result<(), AdminError> {

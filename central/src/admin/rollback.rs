@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Epoch, Only};
+use base::Epoch;
 use central_core::access::{self, Permission, Reach, WiderAccess};
 use central_core::catalog::limits::check_size;
 use central_core::plan::revert::{self, RevertError, RollbackScope};
@@ -159,7 +159,7 @@ impl AdminState {
                 by,
                 note: format!("rollback of {what}"),
             };
-            let command = Command::Revert(Only(Box::new((to, change))));
+            let command = Command::Revert(Box::new((to, change)));
             Ok(ChangeStep::Propose(command, format!("{steps}rolled back {what}{clauses}")))
         })
         .await?

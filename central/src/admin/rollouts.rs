@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Name, Only, WallMs};
+use base::{Name, WallMs};
 use canary::Findings;
 use central_core::access::Permission;
 use central_core::rollouts::{
@@ -195,7 +195,7 @@ impl AdminState {
     /// Commits a command, and waits until this node has applied it.
     async fn commit_rollout(&self, command: RolloutCommand) -> Result<(), AdminError> {
         for _try in 0..MAX_PROPOSALS {
-            match self.consensus.propose(Command::Rollout(Only(Box::new(command.clone())))).await? {
+            match self.consensus.propose(Command::Rollout(Box::new(command.clone()))).await? {
                 CommandReply::Refused(CommandRejection::Conflict { .. }) => {}
                 CommandReply::Refused(refusal) => return Err(refusal.into()),
                 _committed => {

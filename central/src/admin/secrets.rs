@@ -79,7 +79,7 @@ impl AdminState {
         self.consensus.read(|state| {
             let mut all = state.credentials().iter();
             let (of, sealed) =
-                all.find(|(of, sealed)| sealed.vault.0 == source && of.is_used_in(state.catalog()))?;
+                all.find(|(of, sealed)| sealed.vault == source && of.is_used_in(state.catalog()))?;
             keys.open(of, sealed).ok()
         })
     }

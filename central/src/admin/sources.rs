@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Feature, Name, Only, WallMs};
+use base::{Feature, Name, WallMs};
 use central_core::access::sources::{Credential, SourceCommand};
 use central_core::access::{Grants, Permission, Principal, TokenIdentity};
 use central_core::identities::IdentityCommand;
@@ -76,7 +76,7 @@ impl AdminState {
     }
 
     pub(super) async fn change_sources(&self, command: SourceCommand) -> Result<(), AdminError> {
-        self.change_identities(IdentityCommand::Source(Only(Box::new(command)))).await?;
+        self.change_identities(IdentityCommand::Source(Box::new(command))).await?;
         Ok(self.consensus.read_index().await.map(drop)?)
     }
 

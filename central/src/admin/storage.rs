@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Name, Only, Revision};
+use base::{Name, Revision};
 use central_core::Command;
 use central_core::access::Permission;
 use central_core::events::EventCommand;
@@ -48,7 +48,7 @@ async fn accept(
             "last_entry: no lost gap ends there; see `portolan nodes storage show`",
         ));
     }
-    let command = Command::Events(Only(Box::new(EventCommand::AcceptGaps(Only(Revision(last))))));
+    let command = Command::Events(Box::new(EventCommand::AcceptGaps(Revision(last))));
     let done = admin.consensus.propose(command).await.map_err(AdminError::from);
     audit(&by, "accept gaps", &last.to_string(), &done);
     done?;
@@ -60,7 +60,7 @@ async fn collect(admin: &AdminState) -> api::StorageResponse {
     let members = admin.consensus.status().members;
     let (reports, edges) =
         join(admin.usage.reports(&admin.overview.links, &members), admin.overview.edge_disks()).await;
-    let accepted = admin.consensus.read(|state| state.events().gaps_accepted.0);
+    let accepted = admin.consensus.read(|state| state.events().gaps_accepted);
     let rows = members.into_iter().zip(reports);
     api::StorageResponse {
         members: rows.filter_map(|(member, report)| Some(row(member.node.name, report?, accepted))).collect(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{KeyHash, Name, Only, WallMs};
+use base::{KeyHash, Name, WallMs};
 use central_core::access::{
     AdminToken, AdminTokenCommand, Grant, Grants, Permission, Principal, Reach, TokenIdentity,
 };
@@ -172,7 +172,7 @@ impl AdminState {
     }
 
     pub(super) async fn change_admin_tokens(&self, command: AdminTokenCommand) -> Result<(), AdminError> {
-        match self.consensus.propose(Command::AdminToken(Only(command))).await? {
+        match self.consensus.propose(Command::AdminToken(command)).await? {
             CommandReply::Refused(why) => Err(why.into()),
             _done => Ok(()),
         }
@@ -249,7 +249,7 @@ fn is_visible(by: &Actor, token: &AdminToken, catalog: &Catalog) -> bool {
     let is_of_earlier = |generation: u64| token.revoked.is_some_and(|at| at.as_millis() <= generation);
     reach == Reach::Mesh
         || tenant
-            .is_some_and(|tenant| reach.includes(&tenant.name) && !is_of_earlier(tenant.policy.generation.0))
+            .is_some_and(|tenant| reach.includes(&tenant.name) && !is_of_earlier(tenant.policy.generation))
         || token.identity.creator.is_same_caller(&by.principal)
 }
 

@@ -103,8 +103,8 @@ impl From<ReceiptTotal> for SpendTotal {
             cached_input: sums.cached_input,
             output: sums.output,
             cost: i64::try_from(sums.cost).unwrap_or(i64::MAX),
-            saved: sums.saved.0,
-            prompt_cache_saved: sums.prompt_cache_saved.0,
+            saved: sums.saved,
+            prompt_cache_saved: sums.prompt_cache_saved,
             cached_share: share(sums.cached_input, sums.input),
         }
     }

@@ -274,28 +274,28 @@ impl ReceiptRow {
         let value = |one| Some(dimensions.text(one)).filter(|text| !text.is_empty()).map(str::to_owned);
         let tags = receipt.tags().to_vec();
         let estimated = receipt.has_estimated_cost();
-        let media = receipt.usage.media.0.named().into_iter().filter(|(_name, count)| *count > 0);
+        let media = receipt.usage.media.named().into_iter().filter(|(_name, count)| *count > 0);
         let ReceiptRouting { rule, rollout, saved, tool, prompt_cache_saved, attributes, unpriced, .. } =
-            receipt.routing.0;
+            receipt.routing;
         Self {
             request: receipt.request.to_string(),
             at: receipt.at,
             edge,
             user: receipt.user.map(|user| user.to_string()),
             values: timeless.map(|one| (*one, value(*one))).collect(),
-            requested_model: receipt.requested_model.0,
+            requested_model: receipt.requested_model,
             rule,
             saved,
-            prompt_cache_saved: prompt_cache_saved.0,
+            prompt_cache_saved: prompt_cache_saved,
             tool,
             labels: attributes.label_map(),
             tags,
-            environment: attributes.0.environment,
+            environment: attributes.environment,
             arm: rollout.as_ref().map(|of| of.arm),
             rollout: rollout.map(|of| of.rollout),
             attempts: receipt.attempts,
             estimated,
-            unpriced: unpriced.0,
+            unpriced: unpriced,
             media: media.map(|(name, count)| (name.to_owned(), count)).collect(),
             input: receipt.usage.input,
             cached_input: receipt.usage.cached_input,
@@ -306,18 +306,17 @@ impl ReceiptRow {
             audio_output: receipt.usage.audio_output,
             images: receipt.usage.images,
             busy_ms: receipt.usage.busy_ms,
-            cache_write_1h: receipt.usage.cache_write_1h.0,
-            image_output: receipt.usage.image_output.0,
-            web_searches: receipt.usage.web_searches.0,
+            cache_write_1h: receipt.usage.cache_write_1h,
+            image_output: receipt.usage.image_output,
+            web_searches: receipt.usage.web_searches,
             tool_uses: receipt
                 .usage
                 .tool_uses
-                .0
                 .used()
                 .map(|(tool, uses)| (tool.as_str().to_owned(), uses))
                 .collect(),
-            reported_cost: receipt.usage.reported_cost.0,
-            service_tier: receipt.usage.service_tier.0,
+            reported_cost: receipt.usage.reported_cost,
+            service_tier: receipt.usage.service_tier,
             price_from: receipt.price_from,
             cost: receipt.cost,
             charges: receipt

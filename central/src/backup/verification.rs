@@ -93,7 +93,7 @@ pub fn verify<'a>(
                 BackfillPage::Hours { pruned, lost, .. } => {
                     (receipts, covered) = (0, pruned);
                     missing_entries =
-                        lost.0.iter().map(|gap| gap.entries.entries()).fold(0, u64::saturating_add);
+                        lost.iter().map(|gap| gap.entries.entries()).fold(0, u64::saturating_add);
                 }
             }
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base::{NodeId, Only, RegionName};
+use base::{NodeId, RegionName};
 use central_core::Command;
 use central_core::identities::IdentityCommand;
 use futures_util::future::join_all;
@@ -73,7 +73,7 @@ impl Consensus {
             return;
         }
         let command = IdentityCommand::SetHost(node.name.clone(), host.clone());
-        if let Err(error) = self.propose(Command::Identity(Only(command))).await {
+        if let Err(error) = self.propose(Command::Identity(command)).await {
             tracing::debug!(%error, node = %node.name, "failed to announce a member's host");
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base::{KeyHash, Name, NodeId, Only, Role};
+use base::{KeyHash, Name, NodeId, Role};
 use central_core::Command;
 use central_core::identities::{IdentityCommand, JoiningMember, MAX_REVOCATIONS};
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError};
@@ -180,7 +180,7 @@ impl Consensus {
             if self.read(|state| state.registry().edges.contains_key(&name)) {
                 continue;
             }
-            let command = Command::Identity(Only(IdentityCommand::Revoke { role, name }));
+            let command = Command::Identity(IdentityCommand::Revoke { role, name });
             let is_full = self.read(|state| state.identities().revoked.len() >= MAX_REVOCATIONS);
             if is_full || self.propose(command).await.is_err() {
                 return;
@@ -192,9 +192,7 @@ impl Consensus {
 
 async fn request_profile(connection: &MeshConnection, to: NodeId) -> Result<MemberProfile, MeshError> {
     let (mut sender, mut receiver) = connection.open(StreamPurpose::Rpc).await?;
-    sender
-        .send(FrameKind::RPC_REQUEST, &MemberEnvelope { to, request: MemberRequest::Profile(Only(())) })
-        .await?;
+    sender.send(FrameKind::RPC_REQUEST, &MemberEnvelope { to, request: MemberRequest::Profile(()) }).await?;
     sender.finish()?;
     match receiver.expect(FrameKind::RPC_REPLY).await? {
         MemberResponse::Profile(profile) => Ok(profile),

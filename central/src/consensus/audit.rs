@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{NodeId, Only};
+use base::NodeId;
 use central_core::audit::{AttributedCommand, AuditActor, AuditContext, AuditEntry, AuditHead};
 use central_core::{Command, ReplicatedState, StagedChange};
 use serde::{Deserialize, Serialize};
@@ -90,13 +90,13 @@ impl Consensus {
         let actor = scope.actor().clone();
         let request = scope.request().to_owned();
         let context = AuditContext { id: self.host().random_u64(), actor, request };
-        Command::Attributed(Only(Box::new(AttributedCommand { context, command })))
+        Command::Attributed(Box::new(AttributedCommand { context, command }))
     }
 
     /// Attributes a command to the running task's admin request, if there is one.
     pub(super) async fn attribute_to_scope(&self, command: Command) -> Result<Command, ProposeError> {
         let is_exempt =
-            matches!(command, Command::Attributed(_) | Command::Staged(Only(StagedChange::Part { .. })));
+            matches!(command, Command::Attributed(_) | Command::Staged(StagedChange::Part { .. }));
         let Some(scope) = AuditScope::current().filter(|_scope| !is_exempt) else { return Ok(command) };
         // A new mesh, or a member that is replaying its log, may not have reached the entry that raised the level.
         if !self.read(ReplicatedState::is_ready) {
@@ -148,8 +148,8 @@ impl Consensus {
         request: AuditRequest,
         within: Duration,
     ) -> Option<AuditResponse> {
-        match self.call_member(id, node, MemberRequest::Audit(Only(request)), within).await {
-            Ok(MemberResponse::Audit(Only(response))) => Some(response),
+        match self.call_member(id, node, MemberRequest::Audit(request), within).await {
+            Ok(MemberResponse::Audit(response)) => Some(response),
             Ok(_) | Err(_) => None,
         }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, NodeId, Only, Revision};
+use base::{Mono, NodeId, Revision};
 use futures_util::future::{BoxFuture, join, join_all};
 use openraft::{ChangeMembers, Precondition};
 
@@ -108,10 +108,7 @@ impl Consensus {
         if member.id == self.shared.options.id {
             return Some(self.profile());
         }
-        match self
-            .call_member(member.id, &member.node, MemberRequest::Profile(Only(())), PROFILE_TIMEOUT)
-            .await
-        {
+        match self.call_member(member.id, &member.node, MemberRequest::Profile(()), PROFILE_TIMEOUT).await {
             Ok(MemberResponse::Profile(profile)) if profile.id == member.id => Some(profile),
             _failed => None,
         }

@@ -83,11 +83,10 @@ fn mutated_entries_and_audit_messages_are_refused_or_read_back() {
     };
     let entries: Vec<_> = records(LOG).filter(|(kind, _)| *kind == "3").filter_map(payload).collect();
     fuzzing::check(&entries, reencodes_if_it_decodes::<CommandEntry>);
-    let request =
-        MemberEnvelope { to: NodeId(2), request: MemberRequest::Audit(Only(AuditRequest::Chunk(3))) };
+    let request = MemberEnvelope { to: NodeId(2), request: MemberRequest::Audit(AuditRequest::Chunk(3)) };
     fuzzing::check(&[codec::encode(&request).unwrap()], reencodes_if_it_decodes::<MemberEnvelope>);
     let chunk = AuditResponse::Chunk(vec![AuditEntry::parse(r#"{"seq":7,"note":"a"}"#).unwrap()]);
-    let response = codec::encode(&MemberResponse::Audit(Only(chunk))).unwrap();
+    let response = codec::encode(&MemberResponse::Audit(chunk)).unwrap();
     fuzzing::check(&[response], reencodes_if_it_decodes::<MemberResponse>);
 }
 

@@ -286,7 +286,7 @@ fn is_idempotent(command: &Command) -> bool {
         // Records are always attributed, and the ID of their context makes a repetition harmless.
         Command::Audit(_) => true,
         // A repeated addition would revive a link that was redeemed meanwhile.
-        Command::Console(command) => !matches!(command.0, central_core::access::ConsoleCommand::Add(..)),
+        Command::Console(command) => !matches!(command, central_core::access::ConsoleCommand::Add(..)),
         Command::Register(_)
         | Command::AdminToken(_)
         | Command::Reports(_)
@@ -336,7 +336,7 @@ fn is_idempotent(command: &Command) -> bool {
         Command::Verified(_) => false,
         // A repeated change conflicts, and its proposer plans again.
         Command::ChangeKeys(_) => false,
-        Command::Staged(staged) => matches!(staged.0, StagedChange::Part { .. }),
+        Command::Staged(staged) => matches!(staged, StagedChange::Part { .. }),
     }
 }
 

@@ -90,15 +90,15 @@ pub(crate) enum MemberRequest {
     /// Returns the target's wall clock. Any member may respond.
     WallClock,
     /// Asks about the target's audit records. Any member may respond.
-    Audit(Only<2, AuditRequest>),
+    Audit(#[serde(with = "Only::<2>")] AuditRequest),
     /// Declares the present time right, and returns the wall clock. Any member may respond.
-    AcceptTime(Only<3, ()>),
+    AcceptTime(#[serde(with = "Only::<3>")] ()),
     /// Returns the end of the target's log, and whether it reaches a majority.
-    LogPosition(Only<4, ()>),
+    LogPosition(#[serde(with = "Only::<4>")] ()),
     /// Makes the target the only voter.
-    TakeOver(Only<4, Box<Takeover>>),
+    TakeOver(#[serde(with = "Only::<4>")] Box<Takeover>),
     /// Returns the target's id and the fingerprints of its sealing keys. Any central node may respond.
-    Profile(Only<4, ()>),
+    Profile(#[serde(with = "Only::<4>")] ()),
 }
 
 /// A member's knowledge of the cluster and of another member that has no log.
@@ -122,9 +122,9 @@ pub(crate) enum MemberResponse {
     Members(Result<(), MemberError>),
     MemberHistory(MemberHistory),
     WallClock(WallMs),
-    Audit(Only<2, AuditResponse>),
-    LogPosition(Only<4, LogPosition>),
-    TookOver(Only<4, Result<(), String>>),
+    Audit(#[serde(with = "Only::<2>")] AuditResponse),
+    LogPosition(#[serde(with = "Only::<4>")] LogPosition),
+    TookOver(#[serde(with = "Only::<4>")] Result<(), String>),
     /// It has no `Only`, because a node without a log does not know the level yet. The request proves that level.
     Profile(MemberProfile),
 }

@@ -1,7 +1,7 @@
 //! Serves other members' requests: Raft RPCs on consensus connections, and followers' requests to the leader on call
 //! connections.
 
-use base::{Only, Role};
+use base::Role;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
@@ -196,13 +196,9 @@ impl Consensus {
                 MemberResponse::Proposed(self.propose_here(*command, self.request_timeout()).await)
             }
             MemberRequest::ReadIndex => MemberResponse::ReadIndex(self.read_index_here().await),
-            MemberRequest::Audit(Only(request)) => {
-                MemberResponse::Audit(Only(self.serve_audit(request).await))
-            }
-            MemberRequest::LogPosition(_) => MemberResponse::LogPosition(Only(self.log_position().await)),
-            MemberRequest::TakeOver(Only(takeover)) => {
-                MemberResponse::TookOver(Only(self.take_over(takeover).await))
-            }
+            MemberRequest::Audit(request) => MemberResponse::Audit(self.serve_audit(request).await),
+            MemberRequest::LogPosition(_) => MemberResponse::LogPosition(self.log_position().await),
+            MemberRequest::TakeOver(takeover) => MemberResponse::TookOver(self.take_over(takeover).await),
             MemberRequest::Profile(_) => MemberResponse::Profile(self.profile()),
             MemberRequest::WallClock => MemberResponse::WallClock(self.host().system_wall()),
             MemberRequest::AcceptTime(_) => {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{Era, NodeId, Only, Role};
+use base::{Era, NodeId, Role};
 use central_core::removal::{NodeSet, RemovalCommand, Survivors};
 use central_core::{Command, CommandEntry, ReplicatedState};
 use futures_util::future::join_all;
@@ -101,8 +101,8 @@ impl Consensus {
             if redial(self.host(), self.calls(), node).await.is_err() {
                 return Err(format!("{} knows that this node was removed", node.name));
             }
-            match self.call_member(id, node, MemberRequest::LogPosition(Only(())), ANSWER_TIMEOUT).await {
-                Ok(MemberResponse::LogPosition(Only(position))) => position,
+            match self.call_member(id, node, MemberRequest::LogPosition(()), ANSWER_TIMEOUT).await {
+                Ok(MemberResponse::LogPosition(position)) => position,
                 Ok(_) | Err(_) => return Ok(None),
             }
         };
@@ -163,7 +163,7 @@ impl Consensus {
         let at = self.wall();
         let era = central_core::recovery::next_era(survey.era, at);
         let survivors = Survivors { era, members: survey.survivors.clone(), edges, lost, heir: heir.into() };
-        let mut command = Command::Removal(Only(Box::new(RemovalCommand::Recover(survivors))));
+        let mut command = Command::Removal(Box::new(RemovalCommand::Recover(survivors)));
         if let Some(scope) = AuditScope::current() {
             command = self.attributed(&scope, command);
         }
@@ -177,11 +177,8 @@ impl Consensus {
         if id == self.shared.options.id {
             return self.take_over(takeover).await;
         }
-        match self
-            .call_member(id, &node, MemberRequest::TakeOver(Only(takeover)), self.request_timeout())
-            .await
-        {
-            Ok(MemberResponse::TookOver(Only(result))) => result,
+        match self.call_member(id, &node, MemberRequest::TakeOver(takeover), self.request_timeout()).await {
+            Ok(MemberResponse::TookOver(result)) => result,
             Ok(_) | Err(_) => Err(format!("{} stopped answering", node.name)),
         }
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use base::{Name, Only, WallMs};
+use base::{Name, WallMs};
 use central_core::Command;
 use futures_util::future::join_all;
 use mesh::{FrameReceiver, FrameSender, MeshError};
@@ -96,10 +96,10 @@ impl Consensus {
 
     /// Declares the present time right: sets the ledger back to it, and ends its probation at the members that respond.
     pub(crate) async fn accept_time(&self) -> Result<(), ProposeError> {
-        self.propose(Command::RewindLedger(Only(()))).await?;
+        self.propose(Command::RewindLedger(())).await?;
         self.shared.cluster_clock.lock().accept();
         for (id, node) in self.other_members() {
-            drop(self.call_member(id, &node, MemberRequest::AcceptTime(Only(())), SAMPLE_TIMEOUT).await);
+            drop(self.call_member(id, &node, MemberRequest::AcceptTime(()), SAMPLE_TIMEOUT).await);
         }
         Ok(())
     }
@@ -166,7 +166,7 @@ impl Consensus {
     async fn rewind_ledger(&self) {
         let Some(ahead) = self.ledger_ahead().filter(|_ahead| self.is_leader()) else { return };
         let is_behind = self.shared.cluster_clock.lock().is_behind() && !base::mutant!(SlowClocksBelieved);
-        if !is_behind && self.propose_here(Command::RewindLedger(Only(())), TICK).await.is_ok() {
+        if !is_behind && self.propose_here(Command::RewindLedger(()), TICK).await.is_ok() {
             tracing::warn!(by_s = ahead.as_secs(), "the ledger was ahead of the clocks and is set back");
         }
     }

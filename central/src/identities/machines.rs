@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use base::{Only, Role};
+use base::Role;
 use central_core::ReplicatedState;
 use central_core::identities::{IdentityCommand, IdentityRejection, MachineIdentity, MachineJoin};
 use mesh::join::hash;
@@ -36,7 +36,7 @@ impl NodeIssuer {
             Err(why) => return Ok(JoinResponse::Refused(why)),
         };
         let signer = self.signer()?;
-        if let Err(why) = self.propose(IdentityCommand::JoinMachine(Only(join.clone()))).await? {
+        if let Err(why) = self.propose(IdentityCommand::JoinMachine(join.clone())).await? {
             return Ok(JoinResponse::Refused(why.to_string()));
         }
         self.consensus.read_index().await.map_err(|error| error.to_string())?;
@@ -46,7 +46,7 @@ impl NodeIssuer {
             Err(why) => return Ok(JoinResponse::Refused(why.to_string())),
         };
         let grant = self.grant(&signer, &identity, &request.public_key, remote)?;
-        Ok(JoinResponse::Machine(Only(Box::new(grant))))
+        Ok(JoinResponse::Machine(Box::new(grant)))
     }
 
     /// Checks a request before it reaches the log or uses its token.

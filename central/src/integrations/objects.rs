@@ -112,7 +112,7 @@ impl<'a> ObjectReader<'a> {
             secret: self.secret(of, SecretField::WebhookSecret)?.map(SecretSource::Stored),
             format: webhook.format,
             events,
-            tenant: webhook.tenant.0.clone(),
+            tenant: webhook.tenant.clone(),
         })
     }
 

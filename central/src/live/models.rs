@@ -94,7 +94,7 @@ fn reported_load(mesh: &MeshSnapshot, model: &Model, region: &RegionName) -> Opt
 
 /// The concurrency of the ready replicas; `None` if there are none, or if a replica has no limit and no known speed.
 fn ready_slots(mesh: &MeshSnapshot, model: &Model, region: &RegionName, load: PoolLoadReport) -> Option<f64> {
-    let learned = || mesh.newest_in(region)?.latest.pools.get(&mesh.agreed.ids.pool(&model.name)?)?.speed.0;
+    let learned = || mesh.newest_in(region)?.latest.pools.get(&mesh.agreed.ids.pool(&model.name)?)?.speed;
     let measured = model.serving.speed.or_else(learned).map(|speed| speed.slots);
     let own = upstream::planned_replicas(model).filter(|replica| replica.region == *region);
     let slots: Vec<f64> =

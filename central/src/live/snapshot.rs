@@ -97,7 +97,7 @@ impl MeshSnapshot {
         let of_edges = self.edges.values().map(|edge| &edge.region);
         let replicas = self.catalog.models.values().flat_map(|model| &model.replicas);
         let of_replicas = replicas.map(|replica| &replica.region);
-        of_members.chain(of_edges).chain(of_replicas).chain(self.catalog.regions.0.keys()).collect()
+        of_members.chain(of_edges).chain(of_replicas).chain(self.catalog.regions.keys()).collect()
     }
 
     pub(crate) fn edges_in(&self, region: &RegionName) -> Vec<&Name> {

@@ -152,7 +152,7 @@ fn configured_coordinates_take_precedence_over_those_of_edges() {
     };
     assert_eq!(latitudes(&mesh), [Some(50.1), None]);
     let mut with_dns = report(&mesh, "eu-1");
-    with_dns.coordinates.0 =
+    with_dns.coordinates =
         ["eu", "us"].map(|region| (name(region), Coordinates::new(39.0, -77.0).unwrap())).into();
     mesh.reports.record(&name("eu-1"), &mut with_dns, mesh.now);
     assert_eq!(latitudes(&mesh), [Some(50.1), Some(39.0)]);
@@ -216,8 +216,8 @@ fn epochs_failovers_and_new_leaders_are_marked_once() {
         note: "launch".to_owned(),
         forward: Arc::default(),
         back: Vec::new(),
-        kind: base::Since::default(),
-        replaced_urls: base::Since::default(),
+        kind: Default::default(),
+        replaced_urls: Default::default(),
     };
     for (edges, leader) in [(3, 1), (2, 1), (2, 2), (3, 2), (3, 2)] {
         pass(&mut mesh, 3, &["eu-1", "eu-2", "us-1"][..edges]);

@@ -79,10 +79,9 @@ fn residency(mesh: &MeshSnapshot, filter: &LiveFilter) -> Residency {
 
 /// The configured coordinates, or else those in the DNS zone of any edge.
 fn coordinates(mesh: &MeshSnapshot, region: &RegionName) -> Option<api::LiveCoordinates> {
-    let of_edges = || {
-        mesh.edges.keys().find_map(|edge| mesh.reports.get(edge)?.latest.coordinates.0.get(region).copied())
-    };
-    let configured = mesh.catalog.regions.0.get(region).map(|region| region.at);
+    let of_edges =
+        || mesh.edges.keys().find_map(|edge| mesh.reports.get(edge)?.latest.coordinates.get(region).copied());
+    let configured = mesh.catalog.regions.get(region).map(|region| region.at);
     let [latitude, longitude] = configured.or_else(of_edges)?.degrees();
     Some(api::LiveCoordinates { latitude, longitude })
 }

@@ -30,7 +30,7 @@ pub(crate) struct SignInFlow {
 impl SignInFlow {
     /// The nonce that the ID token must have. The device flow has none.
     pub(crate) fn nonce(&self) -> Option<String> {
-        let has_nonce = self.redirect_uri.is_some() && *self.settings.uses_id_token;
+        let has_nonce = self.redirect_uri.is_some() && self.settings.uses_id_token;
         has_nonce.then(|| code_challenge(&format!("nonce {}", self.verifier)))
     }
 
@@ -90,8 +90,7 @@ impl SignInFlow {
 
     /// Adds the claims that many issuers leave out of an ID token (OpenID Connect Core, section 5.4).
     pub(crate) async fn add_user_info(&self, tokens: &Value, claims: &mut Claims) -> Result<(), String> {
-        let endpoint =
-            self.discovery.userinfo_endpoint.as_deref().filter(|_url| *self.settings.uses_id_token);
+        let endpoint = self.discovery.userinfo_endpoint.as_deref().filter(|_url| self.settings.uses_id_token);
         let Some((url, token)) = endpoint.zip(text(tokens, "access_token")) else { return Ok(()) };
         let response = self.client.get(url, Some(&token)).await?;
         claims.add_user_info(&response).map_err(str::to_owned)
@@ -128,7 +127,7 @@ impl SignInFlow {
 
     /// An access token has no nonce, so only PKCE binds its code to the verifier.
     fn uses_pkce(&self) -> bool {
-        self.discovery.supports_pkce() || !*self.settings.uses_id_token
+        self.discovery.supports_pkce() || !self.settings.uses_id_token
     }
 
     fn authorization_fields<'a>(&'a self, scope: &'a str, challenge: &'a str) -> Vec<(&'a str, &'a str)> {
@@ -145,7 +144,7 @@ impl SignInFlow {
 
     fn scope(&self) -> String {
         let mut scopes: Vec<&str> = self.settings.scopes.iter().map(String::as_str).collect();
-        if *self.settings.uses_id_token {
+        if self.settings.uses_id_token {
             if scopes.is_empty() {
                 let offered = WANTED_SCOPES.into_iter().filter(|(scope, otherwise)| {
                     self.discovery.lists("scopes_supported", scope).unwrap_or(*otherwise)
@@ -172,7 +171,7 @@ impl SignInFlow {
         let offered = own.chain(NAME_CLAIMS).filter(|claim| self.discovery.offers_claim(claim));
         let wanted: Map<String, Value> = offered.map(|claim| (claim.to_owned(), Value::Null)).collect();
         let lacks_scope = self.discovery.lists("scopes_supported", "profile") == Some(false);
-        (*self.settings.uses_id_token && lacks_scope && !wanted.is_empty())
+        (self.settings.uses_id_token && lacks_scope && !wanted.is_empty())
             .then(|| json!({ "userinfo": wanted }).to_string())
     }
 }

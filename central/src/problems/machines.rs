@@ -33,8 +33,8 @@ pub(super) fn find(mesh: &MeshSnapshot) -> Vec<Finding> {
         findings.push(of_disk(mesh, member, finding.evidence(why).command("nodes storage show")));
     }
     for (edge, health) in &check.edges {
-        findings.extend(certificates(mesh, edge, &health.certificates.0));
-        if health.disk.0.is_some_and(|disk| disk.full_in_s == Some(0)) {
+        findings.extend(certificates(mesh, edge, &health.certificates));
+        if health.disk.is_some_and(|disk| disk.full_in_s == Some(0)) {
             let cause = format!("The disk of {edge} is full.");
             let effect = "The edge refuses requests under strict budgets once it cannot write.";
             let finding =

@@ -223,7 +223,7 @@ fn overloaded(mesh: &MeshSnapshot, failing: &[FailingName<'_>]) -> Vec<Finding> 
     };
     let mut all = BTreeMap::new();
     for edge in mesh.edges.keys() {
-        let report = mesh.current(edge).and_then(|reports| reports.latest.targets.0.as_ref());
+        let report = mesh.current(edge).and_then(|reports| reports.latest.targets.as_ref());
         for (model, queued) in report.into_iter().flat_map(|report| &report.queued) {
             all.insert(
                 model,

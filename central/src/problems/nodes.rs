@@ -169,7 +169,7 @@ impl<'a> Witnesses<'a> {
         let members = mesh.checks.members.iter().flat_map(|check| &check.findings);
         let members = members.filter_map(|(name, found)| Some((name, found.silent.as_ref()?)));
         let edges =
-            mesh.edges.keys().filter_map(|name| Some((name, &mesh.current(name)?.latest.silent_nodes.0)));
+            mesh.edges.keys().filter_map(|name| Some((name, &mesh.current(name)?.latest.silent_nodes)));
         Self { mesh, silent: members.chain(edges).collect() }
     }
 
@@ -186,7 +186,7 @@ impl<'a> Witnesses<'a> {
     /// Whether `far`, which `near` does not hear, runs and has not contradicted that. A busy node is merely late.
     fn is_cut(&self, near: &Name, far: &Name) -> bool {
         let last = self.mesh.reports.get(far).filter(|_last| self.has_reported(far));
-        let silent = self.silent.get(far).copied().or_else(|| last.map(|last| &last.latest.silent_nodes.0));
+        let silent = self.silent.get(far).copied().or_else(|| last.map(|last| &last.latest.silent_nodes));
         self.is_running(far) && silent.is_none_or(|silent| silent.contains(near))
     }
 

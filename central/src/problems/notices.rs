@@ -140,7 +140,7 @@ fn migration(mesh: &MeshSnapshot) -> Option<Finding> {
 fn unshared_objects(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding> {
     let reports = mesh.current_in(region);
     let buckets: BTreeSet<Option<&str>> =
-        reports.iter().map(|edge| edge.latest.bucket.0.as_ref().map(|bucket| bucket.url.as_str())).collect();
+        reports.iter().map(|edge| edge.latest.bucket.as_ref().map(|bucket| bucket.url.as_str())).collect();
     let cause = if buckets.len() > 1 {
         let list = joined(buckets.iter().map(|url| url.unwrap_or("none")), ", ");
         format!("The edges of {region} have different buckets: {list}.")
@@ -196,9 +196,9 @@ fn edges(check: &MemberCheck) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut counters = BTreeMap::new();
     for (edge, health) in &check.edges {
-        counters.extend(health.unknown_counters.0.iter().cloned());
-        findings.extend(filling_disk(edge, health.disk.0, "Add or free space."));
-        if let Some(limit) = health.open_files.0.filter(|limit| *limit < LOW_OPEN_FILES) {
+        counters.extend(health.unknown_counters.iter().cloned());
+        findings.extend(filling_disk(edge, health.disk, "Add or free space."));
+        if let Some(limit) = health.open_files.filter(|limit| *limit < LOW_OPEN_FILES) {
             let cause = format!("{edge} has a hard limit of {limit} open files.");
             let effect = format!("That is enough for about {} streams.", limit / 2);
             let fix = "Raise it to 65536 or more: `LimitNOFILE=` in a systemd unit, or `--ulimit nofile=` for a container.";
@@ -313,7 +313,7 @@ mod tests {
             [("eu-1", Some("The edges of eu have different buckets: none, b.")), ("eu-2", None)]
         {
             let mut reported = report(&mesh, edge);
-            reported.bucket.0 = Some(Box::new(BucketStatus { url: "b".to_owned(), error: None }));
+            reported.bucket = Some(Box::new(BucketStatus { url: "b".to_owned(), error: None }));
             mesh.reports.record(&name(edge), &mut reported, mesh.now);
             assert_eq!(said(&mesh, "eu").as_deref(), expected);
         }
@@ -327,7 +327,7 @@ mod tests {
         assert!(even_voters(&mesh).is_none());
         for (direct, is_relayed) in [(vec![], true), (vec!["eu"], true), (vec!["eu", "us"], false)] {
             let mut provider = mesh.catalog.providers.values().next().unwrap().clone();
-            provider.direct.0 = direct.into_iter().map(name).collect();
+            provider.direct = direct.into_iter().map(name).collect();
             Arc::make_mut(&mut mesh.catalog).providers.insert(provider.name.clone(), provider);
             assert_eq!(single_relay(&mesh).is_some(), is_relayed);
         }
@@ -341,7 +341,7 @@ mod tests {
             assert!(content_log_gap(&tenant, &served).is_none());
             let log =
                 ContentLog { regions: vec![name("eu")], retention_s: 1, redact: Vec::new(), max_bytes: 1 };
-            Arc::make_mut(&mut tenant.policy.0).content_log = Some(Arc::new(log));
+            Arc::make_mut(&mut tenant.policy).content_log = Some(Arc::new(log));
             Some(content_log_gap(&tenant, &served)?.item.fix)
         });
         assert_eq!(

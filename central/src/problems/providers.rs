@@ -73,7 +73,7 @@ fn is_configured(mesh: &MeshSnapshot, model: &ModelName) -> bool {
 /// The models from which no edge has had an answer since one of them noticed the silence, by provider.
 fn silent_models(mesh: &MeshSnapshot) -> BTreeMap<&Name, Vec<&SilentModel>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    let reports = mesh.edges.keys().filter_map(|edge| mesh.current(edge)?.latest.targets.0.as_ref());
+    let reports = mesh.edges.keys().filter_map(|edge| mesh.current(edge)?.latest.targets.as_ref());
     for silent in reports.flat_map(|report| &report.silent) {
         let subject =
             OutcomeSubject::Hosted { provider: silent.provider.clone(), model: silent.model.clone() };

@@ -1,6 +1,6 @@
 //! Problems in the replicated state: an open one is a condition, and the events of the closed ones are the history.
 
-use base::{Only, WallMs};
+use base::WallMs;
 use central_core::access::{Reach, is_visible_id};
 use central_core::events::{
     Condition, ConditionChange, EVENT_RETENTION, EventContent, Occurrence, PROBLEM_CLOSED, PROBLEM_OPENED,
@@ -17,12 +17,10 @@ const MAX_OPEN: usize = 200;
 
 /// The open problems, without those of a kind that only a newer release knows.
 pub(super) fn open(state: &WebhookState) -> impl Iterator<Item = (&Condition, AttentionItem)> {
-    state.conditions.iter_from(&Condition::Problem(Only(String::new()))).filter_map(
-        |(condition, _occurrence)| {
-            let Condition::Problem(Only(json)) = condition else { return None };
-            Some((condition, serde_json::from_str(json).ok()?))
-        },
-    )
+    state.conditions.iter_from(&Condition::Problem(String::new())).filter_map(|(condition, _occurrence)| {
+        let Condition::Problem(json) = condition else { return None };
+        Some((condition, serde_json::from_str(json).ok()?))
+    })
 }
 
 /// The problems that closed in the past week, newest first.
@@ -52,7 +50,7 @@ pub(super) fn changes<'a>(
 pub(super) fn change(item: &AttentionItem) -> ConditionChange {
     let event = event(item);
     ConditionChange {
-        condition: Condition::Problem(Only(event.data.clone())),
+        condition: Condition::Problem(event.data.clone()),
         occurrence: item.until.is_none().then(Occurrence::default),
         event: Some(event),
     }

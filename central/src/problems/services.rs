@@ -71,7 +71,7 @@ fn configuration(node: &Name, problems: &ConfigProblems) -> Vec<Finding> {
 
 fn bucket(mesh: &MeshSnapshot, region: &RegionName) -> Option<Finding> {
     let errors = mesh.edges_in(region).into_iter().filter_map(|edge| {
-        let bucket = mesh.current(edge)?.latest.bucket.0.as_ref()?;
+        let bucket = mesh.current(edge)?.latest.bucket.as_ref()?;
         Some(format!("{edge} cannot use the bucket {}: {}", bucket.url, bucket.error.as_ref()?))
     });
     let evidence = joined(errors, "\n");

@@ -315,7 +315,7 @@ fn mesh_without(lost: &[&str]) -> MeshSnapshot {
         );
         if !lost.contains(&edge) {
             let mut latest = report(&mesh, edge);
-            latest.silent_nodes.0.clone_from(&silent);
+            latest.silent_nodes.clone_from(&silent);
             mesh.reports.record(&name(edge), &mut latest, mesh.now);
         }
     }

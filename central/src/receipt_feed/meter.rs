@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn a_providers_model_is_unpriced_until_a_later_request_has_a_price() {
         let mut unpriced = receipt(30, 5);
-        unpriced.routing.unpriced.0 = true;
+        unpriced.routing.unpriced = true;
         let listed = |receipts: &[Receipt], at| meters(receipts).map(|mut meter| meter.unpriced(at).len());
         let still = [unpriced.clone(), receipt(50, 5), receipt(1, 0)];
         assert_eq!(listed(&still, NOW), [1; 2]);

@@ -139,7 +139,7 @@ impl MeshObservations {
             (self.planned, self.placed) = Default::default();
             let reports = self.edges.values().flat_map(|edge| {
                 let site = ids.region(&edge.region);
-                edge.digest.pools.iter().filter_map(move |(pool, seen)| Some((*pool, site?, seen.speed.0?)))
+                edge.digest.pools.iter().filter_map(move |(pool, seen)| Some((*pool, site?, seen.speed?)))
             });
             self.speeds.update(ids, reports);
             let closing =

@@ -71,7 +71,7 @@ impl MeshObservations {
         row.ready = row.regions.values().map(|counts| counts.ready).sum();
         row.starting = row.regions.values().map(|counts| counts.starting).sum();
         let pool = agreed.ids.pool(model);
-        let demands = self.edges.values().filter_map(|edge| edge.digest.pools.get(&pool?)?.demand.0.as_ref());
+        let demands = self.edges.values().filter_map(|edge| edge.digest.pools.get(&pool?)?.demand.as_ref());
         row.waiting = demands
             .flat_map(|demand| demand.without_replica.values().copied().chain([demand.queued]))
             .fold(0, u32::saturating_add);

@@ -121,7 +121,7 @@ impl MeshObservations {
     /// Records the requests of one edge's report for a placed model.
     pub(super) fn record_demand(&mut self, pool: PoolId, origin: Site, seen: &PoolObservations, now: Mono) {
         let tracker = self.demand.entry(pool).or_default();
-        let Some(demand) = &*seen.demand else { return };
+        let Some(demand) = &seen.demand else { return };
         demand.arrivals.iter().for_each(|(class, count)| tracker.record(origin, *class, *count, now));
         for (class, _) in demand.without_replica.iter().filter(|(_, count)| **count > 0) {
             tracker.record(origin, *class, 0, now);

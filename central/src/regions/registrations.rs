@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Epoch, Mono, Name, Only, RegionName};
+use base::{Code, Epoch, Mono, Name, RegionName};
 use central_core::registration::RegistrationCommand;
 use central_core::{Command, CommandRejection, CommandReply, CredentialId, NodeRegistry, SealedSecret};
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
@@ -101,7 +101,7 @@ impl RegionScheduler {
         &self,
         command: RegistrationCommand,
     ) -> Result<CommandReply, ProposeError> {
-        let command = Command::ServerRegistration(Only(Box::new(command)));
+        let command = Command::ServerRegistration(Box::new(command));
         let mut attempts = 1;
         let _turn = self.registration_turn.lock().await;
         loop {
@@ -121,7 +121,7 @@ impl RegionScheduler {
         }
         match self.propose_registration(command).await {
             Ok(CommandReply::Changed(epoch) | CommandReply::Unchanged(epoch)) => Ok(epoch),
-            Ok(CommandReply::Refused(CommandRejection::Registration(Only(refusal)))) => Err(refusal),
+            Ok(CommandReply::Refused(CommandRejection::Registration(refusal))) => Err(refusal),
             Ok(CommandReply::Refused(busy @ CommandRejection::Conflict { .. })) => {
                 Err(RegistrationRefusal::new(Code::MeshUnreachable, busy.to_string()))
             }

@@ -37,13 +37,13 @@ pub(crate) struct RecentReports {
 impl EdgeReports {
     /// Stores a report, and takes its traffic and outcomes out of it.
     pub(crate) fn record(&mut self, edge: &Name, report: &mut EdgeObservations, now: Mono) {
-        if let Some(targets) = &mut report.targets.0 {
+        if let Some(targets) = &mut report.targets {
             for (subject, counts) in std::mem::take(&mut targets.outcomes) {
                 self.outcomes.record(edge, subject, &counts, now);
             }
         }
         let mut traffic = self.edges.get(edge).map(|known| known.traffic.clone()).unwrap_or_default();
-        traffic.extend(report.traffic.0.take().map(|taken| (now, Arc::new(taken))));
+        traffic.extend(report.traffic.take().map(|taken| (now, Arc::new(taken))));
         if traffic.len() > KEPT_REPORTS {
             traffic.pop_front();
         }

@@ -137,7 +137,7 @@ impl MeshObservations {
             ),
             buckets: own
                 .iter()
-                .filter_map(|(edge, observed)| Some(((*edge).clone(), *observed.digest.bucket.0.clone()?)))
+                .filter_map(|(edge, observed)| Some(((*edge).clone(), *observed.digest.bucket.clone()?)))
                 .collect(),
             discovered: own
                 .values()

@@ -67,7 +67,7 @@ impl RegionCredentials {
                 }
             }
             for replica in
-                model.replicas.iter().filter(|replica| *replica.authenticated && !replica.is_placed())
+                model.replicas.iter().filter(|replica| replica.authenticated && !replica.is_placed())
             {
                 let issued = issue(CredentialId::of_replica(&model.name, replica), &replica.url);
                 all.insert(

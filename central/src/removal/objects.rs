@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Name, Only, Role};
+use base::{Name, Role};
 use central_core::removal::{NodeSet, ObjectMove, Removal, RemovalCommand};
 use central_core::{Command, ReplicatedState};
 use futures_util::future::join_all;
@@ -31,7 +31,7 @@ pub(crate) fn holders(state: &ReplicatedState, nodes: &NodeSet) -> BTreeMap<Name
 }
 
 pub(crate) fn set_move(target: &str, objects: Option<ObjectMove>) -> Command {
-    Command::Removal(Only(Box::new(RemovalCommand::SetMove(Only((target.to_owned(), objects))))))
+    Command::Removal(Box::new(RemovalCommand::SetMove((target.to_owned(), objects))))
 }
 
 /// Why a removal cannot go on until an operator acts.
@@ -71,7 +71,7 @@ async fn empty(
     edge: Option<&NodeAddr>,
     place: ObjectPlace,
 ) -> bool {
-    let is_forced = *removal.objects == Some(ObjectMove::Forced);
+    let is_forced = removal.objects == Some(ObjectMove::Forced);
     let Some(edge) = edge else { return is_forced };
     match ask(mesh, edge, Some(place)).await {
         Some(result) => {

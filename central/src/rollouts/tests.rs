@@ -38,7 +38,7 @@ fn spec() -> RolloutSpec {
 }
 
 fn rollout(command: RolloutCommand) -> Command {
-    Command::Rollout(Only(Box::new(command)))
+    Command::Rollout(Box::new(command))
 }
 
 /// A state machine whose entries are a second apart.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{BudgetId, Epoch, Era, KeyHash, Name, Only, Role, WallMs};
+use base::{BudgetId, Epoch, Era, KeyHash, Name, Role, WallMs};
 use central_core::identities::MAX_REVOCATIONS;
 use central_core::keys::lost_expiries;
 use central_core::recovery::{EdgeKeys, LostState, RecoveryCommand, RecoveryStep};
@@ -113,7 +113,7 @@ impl EdgeSessions {
         drop(awaiting_since);
         if now.since(since) >= REPORT_GRACE {
             for attached in self.attached() {
-                self.send(&attached.edge, &ToEdge::GrantsPaused(Only(is_awaiting)));
+                self.send(&attached.edge, &ToEdge::GrantsPaused(is_awaiting));
             }
         }
     }
@@ -252,7 +252,7 @@ impl EdgeSessions {
     }
 
     async fn commit_step(&self, edge: &Name, era: Era, step: RecoveryStep) -> Result<(), String> {
-        let command = Command::Recover(Only(RecoveryCommand { edge: edge.clone(), era, step }));
+        let command = Command::Recover(RecoveryCommand { edge: edge.clone(), era, step });
         for _attempt in 0..MAX_ATTEMPTS {
             match self.shared.consensus.propose(command.clone()).await.map_err(|error| error.to_string())? {
                 CommandReply::Refused(CommandRejection::Conflict { .. }) => {}

@@ -83,7 +83,7 @@ impl EdgeSessions {
             tracing::debug!(%edge, %why, "cannot reconcile central with an edge");
             return refuse(&mut sender, &why).await;
         }
-        let hello = Hello { progress: base::Since(None), ..hello };
+        let hello = Hello { progress: None, ..hello };
         let (session, outgoing) = self.attach(connection, &hello);
         let writer = self.shared.host.spawn("session-write", write(sender, outgoing)).abort_on_drop();
         let ended = self.run(&session, connection, hello, receiver, writer).await;
@@ -279,8 +279,8 @@ fn handle_message(session: &ActiveSession, message: ToCentral) {
         ToCentral::FinalReport(report) => {
             queue_settlement(session, Command::FinalReport { edge: session.edge.clone(), report });
         }
-        ToCentral::Transfers(base::Only(batch)) => {
-            queue_settlement(session, Command::Transfers(base::Only((session.edge.clone(), batch))));
+        ToCentral::Transfers(batch) => {
+            queue_settlement(session, Command::Transfers((session.edge.clone(), batch)));
         }
         ToCentral::Applied { stamp, epoch } => {
             let update = |status: &mut super::AttachedEdge| status.applied = Some((stamp, epoch));
@@ -289,11 +289,11 @@ fn handle_message(session: &ActiveSession, message: ToCentral) {
         ToCentral::Health(health) => {
             sessions.table.lock().update_status(&session.edge, session.boot, |status| status.health = health);
         }
-        ToCentral::Rollouts(base::Only(reports)) => {
+        ToCentral::Rollouts(reports) => {
             let report = RolloutCommand::Report { edge: session.edge.clone(), boot: session.boot, reports };
-            queue_settlement(session, Command::Rollout(base::Only(Box::new(report))));
+            queue_settlement(session, Command::Rollout(Box::new(report)));
         }
-        ToCentral::UnknownSigningKey(base::Only(issuer)) => sessions.key_set_requests.add(issuer),
+        ToCentral::UnknownSigningKey(issuer) => sessions.key_set_requests.add(issuer),
         ToCentral::Hello(_again) => tracing::debug!(edge = %session.edge, "an edge sent a second hello"),
         // Handled by `read`, which ends the session.
         ToCentral::Bye => {}

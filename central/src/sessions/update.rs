@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use base::{Epoch, Only, Stamp};
+use base::{Epoch, Stamp};
 use mesh::FrameSender;
 use wire::catalog::{Catalog, CatalogObject, Change, ObjectId, take_part};
 use wire::control::{CatalogPart, ToEdge};
@@ -84,10 +84,7 @@ impl ConfigUpdate {
             Some(if is_concluded {
                 self.final_message(part)
             } else {
-                ToEdge::Part(Only(CatalogPart {
-                    is_snapshot: matches!(self, Self::Whole(..)),
-                    changes: part,
-                }))
+                ToEdge::Part(CatalogPart { is_snapshot: matches!(self, Self::Whole(..)), changes: part })
             })
         })
     }

@@ -48,11 +48,7 @@ impl StatusCollector {
             "The node does not count towards central's majority.",
         ));
         problems.extend(self.sessions.attached().iter().filter_map(|edge| {
-            disk_problem(
-                &edge.edge,
-                edge.health.oldest_write_age_s.0,
-                "The edge fails requests under budgets.",
-            )
+            disk_problem(&edge.edge, edge.health.oldest_write_age_s, "The edge fails requests under budgets.")
         }));
         problems.extend(self.relay.unreadable_secret().map(|secret| MemberProblem {
             kind: AttentionKind::ProviderUnreachable,

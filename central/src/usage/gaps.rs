@@ -55,7 +55,7 @@ impl UsageService {
 
     /// The lost gaps that no operator has accepted.
     pub(crate) fn unaccepted(&self, consensus: &Consensus) -> Vec<ReceiptGap> {
-        let accepted = consensus.read(|state| state.events().gaps_accepted.0);
+        let accepted = consensus.read(|state| state.events().gaps_accepted);
         self.status
             .borrow()
             .gaps

@@ -18,7 +18,7 @@ pub use wire::catalog::integration::SaslMechanism;
 
 use std::time::Duration;
 
-use base::{Backoff, Only};
+use base::Backoff;
 use central_core::Command;
 use central_core::events::EventCommand;
 use egress::UpstreamTls;
@@ -151,7 +151,7 @@ impl KafkaExporter {
         let messages = encoding.await.map_err(|_gone| UsageError::Stopping)??;
         self.producer.send(&messages).await?;
         self.sent = upto;
-        self.consensus.propose(Command::Events(Only(Box::new(EventCommand::KafkaExported(upto))))).await?;
+        self.consensus.propose(Command::Events(Box::new(EventCommand::KafkaExported(upto)))).await?;
         self.metrics.kafka_exported.inc_by(count as u64);
         // The first export starts at the oldest retained receipt, and has lost none.
         if after > 0 && batch.pruned_upto > after {

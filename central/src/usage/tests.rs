@@ -162,9 +162,9 @@ async fn a_lost_gap_fails_only_queries_of_its_period_until_it_is_accepted() {
     let gap = usage.awaited()[0];
     usage.send_command(|done| WriterCommand::MarkLost { gap, done }).await.unwrap();
     assert_eq!((ask(always).await, ask(later).await), (Err(UsageError::Lost(4)), Ok(())));
-    let accept = central_core::events::EventCommand::AcceptGaps(base::Only(gap.upto));
+    let accept = central_core::events::EventCommand::AcceptGaps(gap.upto);
     consensus.propose(Command::RaiseLevel { to: 3 }).await.unwrap();
-    consensus.propose(Command::Events(base::Only(Box::new(accept)))).await.unwrap();
+    consensus.propose(Command::Events(Box::new(accept))).await.unwrap();
     assert_eq!((ask(always).await, usage.missing_in(always), usage.missing_in(later)), (Ok(()), 4, 0));
 }
 
@@ -276,7 +276,7 @@ pub(super) async fn register(consensus: &Consensus, edge: &Name) -> Incarnation 
         resume: None,
         last: None,
         have: None,
-        progress: base::Since(None),
+        progress: None,
     };
     let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello, issued: None.into() };
     match consensus.propose(Command::Register(who)).await.unwrap() {

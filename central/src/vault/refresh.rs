@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Only;
 use central_core::{Command, CommandReply, CredentialId, CredentialRefresh, SealedSecret};
 use runtime::Host;
 use settings::VaultField;
@@ -63,7 +62,7 @@ impl CredentialRefresher {
     async fn poll(&self) -> BTreeMap<CredentialId, String> {
         let (catalog, mut sourced) = self.consensus.read(|state| {
             let sourced = state.credentials().iter().filter_map(|(of, sealed)| {
-                let field: VaultField = sealed.vault.0.as_ref()?.parse().ok()?;
+                let field: VaultField = sealed.vault.as_ref()?.parse().ok()?;
                 Some((of.clone(), sealed.clone(), field))
             });
             (state.shared_catalog(), sourced.collect::<Vec<_>>())
@@ -101,7 +100,7 @@ impl CredentialRefresher {
         let sealed = keys.seal(&self.host, of, secret).map_err(|error| error.to_string())?;
         let sealed = SealedSecret { vault: old.vault, ..sealed };
         let refresh = CredentialRefresh { of: of.clone(), replaces: old.nonce, sealed };
-        let reply = self.consensus.propose(Command::RefreshCredential(Only(Box::new(refresh)))).await;
+        let reply = self.consensus.propose(Command::RefreshCredential(Box::new(refresh))).await;
         if reply.map_err(|error| error.to_string())? == CommandReply::Done {
             self.metrics.rotations.inc();
             tracing::info!(target: "audit", by = "vault", action = "replace credential", what = %of, "done");

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Backoff, Only};
+use base::Backoff;
 use central_core::Command;
 use central_core::events::{EventCommand, QueuedEvent};
 
@@ -141,6 +141,6 @@ impl Webhooks {
             return true;
         }
         let progress = EventCommand::Progress { endpoint: endpoint.name.clone(), next, failure };
-        self.mesh.consensus.propose(Command::Events(Only(Box::new(progress)))).await.is_ok()
+        self.mesh.consensus.propose(Command::Events(Box::new(progress))).await.is_ok()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, RegionName, WindowId};
+use base::{Mono, Name, RegionName, WindowId};
 use central_core::events::{Condition, ConditionChange, EventCommand, Observation, WebhookState};
 use central_core::{Command, CommandReply, ReplicatedState};
 use wire::catalog::Catalog;
@@ -119,7 +119,7 @@ impl Webhooks {
     pub(crate) async fn queue(&self, recorded: &WebhookState, changes: Vec<ConditionChange>) -> bool {
         let endpoints = self.current().into_iter().map(|endpoint| endpoint.name).collect();
         let command = EventCommand::Observe(Observation { base: recorded.version, endpoints, changes });
-        let reply = self.mesh.consensus.propose(Command::Events(Only(Box::new(command)))).await;
+        let reply = self.mesh.consensus.propose(Command::Events(Box::new(command))).await;
         let reply =
             reply.inspect_err(|error| tracing::debug!(%error, "failed to commit the events of webhooks"));
         matches!(reply, Ok(CommandReply::Superseded))

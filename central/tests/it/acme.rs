@@ -137,7 +137,7 @@ struct Subscriber {
 impl Subscriber {
     async fn open(world: &TestMesh, who: &str, zone: Option<&str>, certificates: &[&str]) -> Self {
         let link = world.connect(who).await;
-        let (mut sender, receiver) = link.1.open(StreamPurpose::Acme(Only(()))).await.unwrap();
+        let (mut sender, receiver) = link.1.open(StreamPurpose::Acme(())).await.unwrap();
         let subscription = AcmeSubscription {
             certificates: certificates.iter().map(|name| name.parse().unwrap()).collect(),
             zone: zone.map(str::to_owned),

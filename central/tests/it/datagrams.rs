@@ -20,7 +20,7 @@ async fn load_reports_do_not_stay_in_the_receive_queue() {
         sequence: 1,
         receives_nothing: false,
         signals: Vec::new(),
-        prefixes: base::Since::default(),
+        prefixes: Default::default(),
     };
     // The queue has room for about 1,800.
     for _batch in 0..40 {

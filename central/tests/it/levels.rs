@@ -48,7 +48,7 @@ async fn the_level_is_not_raised_while_an_older_edge_is_attached_and_then_reache
     {
         new.next().await;
     }
-    assert_eq!(new.until(|message| matches!(message, ToEdge::Level(_))).await, ToEdge::Level(Only(5)));
+    assert_eq!(new.until(|message| matches!(message, ToEdge::Level(_))).await, ToEdge::Level(5));
     let status: api::StatusResponse =
         world.admin_request(Method::GET, "/v1/status", Value::Null).await.unwrap();
     assert_eq!(status.level, 5);

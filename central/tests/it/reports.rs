@@ -87,9 +87,9 @@ async fn repricing_at_an_unchanged_price_keeps_the_providers_tiers_and_fees_and_
     let (world, mut edge, incarnation) = with_edge().await;
     let plain = Usage::of_text(Tokens(1_000), Tokens(0));
     let charged = [
-        (Usage { service_tier: Since(Some(ServiceTier::Flex)), ..plain }, 500_000),
-        (Usage { web_searches: Since(1), ..plain }, 11_000_000),
-        (Usage { regional: Since(Some(true)), ..plain }, 1_100_000),
+        (Usage { service_tier: Some(ServiceTier::Flex), ..plain }, 500_000),
+        (Usage { web_searches: 1, ..plain }, 11_000_000),
+        (Usage { regional: Some(true), ..plain }, 1_100_000),
     ];
     let at = runtime::Host::real().wall().as_millis() - 60_000;
     let receipts = charged.map(|(usage, cost)| Receipt { usage, ..receipt(at, "m", cost) });

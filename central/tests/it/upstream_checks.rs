@@ -46,7 +46,7 @@ async fn start_edge(world: &TestMesh, script: &EdgeScript) -> AbortOnDrop<()> {
     let (mut sender, mut receiver) = connection.open(StreamPurpose::Control).await.unwrap();
     let mesh = endpoint.local_addr().unwrap();
     let build = "test".to_owned();
-    let progress = base::Since(None);
+    let progress = None;
     let hello =
         Hello { level: wire::LEVEL, build, boot: 2, resume: None, last: None, mesh, have: None, progress };
     sender.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(hello)).await.unwrap();

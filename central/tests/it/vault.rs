@@ -126,7 +126,7 @@ async fn a_node_logs_in_to_the_meshs_vault_only_if_its_file_lists_the_server() {
 /// Waits until central sends an edge `secret`.
 async fn receive(world: &TestMesh, secret: &str) {
     let (_endpoint, connection) = world.connect("edge/eu/e1").await;
-    let (_sender, mut receiver) = connection.open(StreamPurpose::Credentials(Only(()))).await.unwrap();
+    let (_sender, mut receiver) = connection.open(StreamPurpose::Credentials(())).await.unwrap();
     let receiving = async {
         loop {
             let set: CredentialSet = receiver.expect(FrameKind::RPC_REPLY).await.unwrap();

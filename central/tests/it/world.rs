@@ -214,7 +214,7 @@ impl TestMesh {
             last: None,
             mesh: endpoint.local_addr().unwrap(),
             have,
-            progress: base::Since(None),
+            progress: None,
         };
         sender.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(hello)).await.unwrap();
         let host = self.host.clone();

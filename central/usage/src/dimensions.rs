@@ -177,9 +177,11 @@ pub struct Dimensions {
     pub(crate) operation: Option<Operation>,
     pub(crate) outcome: Outcome,
     pub(crate) code: Option<Code>,
-    pub(crate) requested_model: Since<2, Option<ModelName>>,
+    #[serde(default, with = "Since::<2>")]
+    pub(crate) requested_model: Option<ModelName>,
     /// `routing.saved` only marks a cache hit; the amount is zero here.
-    pub(crate) routing: Since<2, ReceiptRouting>,
+    #[serde(with = "Since::<2>")]
+    pub(crate) routing: ReceiptRouting,
 }
 
 /// The columns of [`Dimensions`], in the order in which they are written and read.
@@ -211,20 +213,20 @@ impl Dimensions {
             outcome: receipt.outcome,
             code: receipt.code,
             requested_model: receipt.requested_model.clone(),
-            routing: Since(ReceiptRouting {
+            routing: ReceiptRouting {
                 saved,
-                prompt_cache_saved: Since(0),
-                all_tags: Since::default(),
-                unpriced: Since(false),
-                ..receipt.routing.0.clone()
-            }),
+                prompt_cache_saved: 0,
+                all_tags: Default::default(),
+                unpriced: false,
+                ..receipt.routing.clone()
+            },
         }
     }
 
     /// The same dimensions with other tags.
     #[must_use]
     pub fn with_tags(mut self, tags: TextSet) -> Self {
-        self.routing.0.attributes.0.tags = tags;
+        self.routing.attributes.tags = tags;
         self
     }
 
@@ -235,7 +237,7 @@ impl Dimensions {
 
     #[must_use]
     pub const fn attributes(&self) -> &Attributes {
-        &self.routing.0.attributes.0
+        &self.routing.attributes
     }
 
     /// The column values, given the text of the tenant's id. An absent value is an empty string.
@@ -283,11 +285,11 @@ impl Dimensions {
             operation: optional(&text(8)?, |text| parse_variant(text, &Operation::ALL, Operation::as_str))?,
             outcome: parse_variant(&text(9)?, &OUTCOMES, outcome)?,
             code: optional(&text(10)?, |text| parse_variant(text, Code::ALL, Code::as_str))?,
-            requested_model: Since(optional(&text(13)?, parsed)?),
-            routing: Since(ReceiptRouting {
-                prompt_cache_saved: Since(0),
-                all_tags: Since::default(),
-                unpriced: Since(false),
+            requested_model: optional(&text(13)?, parsed)?,
+            routing: ReceiptRouting {
+                prompt_cache_saved: 0,
+                all_tags: Default::default(),
+                unpriced: false,
                 rule: optional(&text(14)?, parsed)?,
                 rollout: optional(&text(15)?, |name| {
                     Ok(RolloutArm {
@@ -297,12 +299,12 @@ impl Dimensions {
                 })?,
                 tool: optional(&text(17)?, |text| Ok(text.to_owned()))?,
                 saved: (text(18)? == CACHE_HIT).then_some(NanoUsd(0)),
-                attributes: Since(Attributes {
+                attributes: Attributes {
                     environment: optional(&text(19)?, parsed)?,
                     labels: TextSet::from_lines(&text(20)?),
                     tags: TextSet::from_lines(&text(21)?),
-                }),
-            }),
+                },
+            },
         })
     }
 
@@ -335,7 +337,7 @@ impl Dimensions {
             Dimension::Key => self.key.as_str(),
             Dimension::Scenario => self.scenario.as_ref().map_or("", Name::as_str),
             Dimension::Model => self.model.as_ref().map_or("", ModelName::as_str),
-            Dimension::RequestedModel => self.requested_model.0.as_ref().map_or("", ModelName::as_str),
+            Dimension::RequestedModel => self.requested_model.as_ref().map_or("", ModelName::as_str),
             Dimension::Provider => self.provider.as_ref().map_or("", Name::as_str),
             Dimension::ProviderKey => self.provider_key.as_ref().map_or("", Name::as_str),
             Dimension::Region => self.region.as_str(),

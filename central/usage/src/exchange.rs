@@ -41,7 +41,8 @@ pub enum BackfillPage {
         /// The cursor for the next page; `None` on the last page.
         next: Option<BackfillCursor>,
         /// The gaps whose receipts the sums lack.
-        lost: Since<3, Vec<ReceiptGap>>,
+        #[serde(with = "Since::<3>")]
+        lost: Vec<ReceiptGap>,
     },
 }
 
@@ -105,7 +106,7 @@ impl UsageStore {
                 let staged = self.stage(*first, rows);
                 let adopted = staged.and_then(|()| match next {
                     Some(_more) => Ok(()),
-                    None => self.adopt(*pruned, &lost.0),
+                    None => self.adopt(*pruned, &lost),
                 });
                 if adopted.is_err() {
                     self.ids = crate::store::IdCache::default();
@@ -200,7 +201,7 @@ fn hours(
     let next = last.filter(|_more| found.len() >= MAX_HOURS);
     let mut lost = gaps::describe(connection, &coverage(connection)?.0.missing)?;
     lost.retain(|gap| gap.entries.upto <= pruned);
-    Ok(BackfillPage::Hours { pruned, first: after.is_none(), rows: found, next, lost: Since(lost) })
+    Ok(BackfillPage::Hours { pruned, first: after.is_none(), rows: found, next, lost: lost })
 }
 
 fn receipts(connection: &Connection, span: RevisionRange) -> Result<BackfillPage, UsageStoreError> {
@@ -281,9 +282,9 @@ impl StoredReceipt {
             .parse()
             .map_err(|_bad| UsageStoreError::Damaged(format!("{edge:?} is not a valid edge name")))?;
         let mut dims = Dimensions::read(row, edge_column + 1)?;
-        dims.routing.unpriced.0 = row.get(15)?;
-        dims.routing.all_tags.0 = wire::attributes::TextSet::from_lines(&row.get::<_, String>(16)?);
-        dims.routing.prompt_cache_saved.0 = row.get(12)?;
+        dims.routing.unpriced = row.get(15)?;
+        dims.routing.all_tags = wire::attributes::TextSet::from_lines(&row.get::<_, String>(16)?);
+        dims.routing.prompt_cache_saved = row.get(12)?;
         if let Some(saved) = &mut dims.routing.saved {
             *saved = NanoUsd(unsigned(11)?);
         }
@@ -296,12 +297,12 @@ impl StoredReceipt {
         let tool_uses =
             tool_uses.map_err(|error| UsageStoreError::Damaged(format!("invalid tool uses: {error}")))?;
         let mut usage = Usage {
-            tool_uses: Since(tool_uses.unwrap_or_default()),
-            reported_cost: Since(row.get::<_, Option<i64>>(14)?.map(|cost| NanoUsd(cost.unsigned_abs()))),
-            service_tier: Since(
-                tier.as_deref().and_then(|tier| ServiceTier::from_name(tier.trim_end_matches(REGIONAL))),
-            ),
-            regional: Since(tier.as_deref().is_some_and(|tier| tier.ends_with(REGIONAL)).then_some(true)),
+            tool_uses: tool_uses.unwrap_or_default(),
+            reported_cost: row.get::<_, Option<i64>>(14)?.map(|cost| NanoUsd(cost.unsigned_abs())),
+            service_tier: tier
+                .as_deref()
+                .and_then(|tier| ServiceTier::from_name(tier.trim_end_matches(REGIONAL))),
+            regional: tier.as_deref().is_some_and(|tier| tier.ends_with(REGIONAL)).then_some(true),
             ..Usage::default()
         };
         for (counter, column) in Usage::COUNTERS.iter().zip(crate::store::FIRST_COUNTER..) {

@@ -320,12 +320,12 @@ mod tests {
         let view = crate::UsageReader(connection);
         let (_edge, receipt) = view.receipts_of(base::RequestId(0), 9).unwrap().remove(0);
         assert_eq!(receipt.usage, base::Usage::of_text(base::Tokens(9), base::Tokens(5)));
-        assert_eq!((receipt.requested_model.0, receipt.user), (None, Some(base::UserHash(8))));
+        assert_eq!((receipt.requested_model, receipt.user), (None, Some(base::UserHash(8))));
         let by = vec![crate::Dimension::Scenario, crate::Dimension::Model, crate::Dimension::RequestedModel];
         let totals = view.totals(&crate::UsageQuery { by, ..crate::UsageQuery::default() }).unwrap();
         assert_eq!(totals.groups[0].values, ["two", "m", ""]);
         assert_eq!(totals.groups[0].total.cost, 6);
-        assert_eq!(receipt.routing.0, wire::ledger::ReceiptRouting::default());
+        assert_eq!(receipt.routing, wire::ledger::ReceiptRouting::default());
         let by = vec![crate::Dimension::Rule, crate::Dimension::Rollout, crate::Dimension::Arm];
         let totals = view.totals(&crate::UsageQuery { by, ..crate::UsageQuery::default() }).unwrap();
         assert_eq!(totals.groups[0].values, ["", "", ""]);
@@ -370,9 +370,9 @@ mod tests {
             let by = vec![crate::Dimension::Tool, crate::Dimension::Cache];
             let totals = view.totals(&crate::UsageQuery { by, ..crate::UsageQuery::default() }).unwrap();
             assert_eq!(totals.groups[0].values, ["", ""]);
-            assert_eq!((totals.groups[0].total.cost, totals.groups[0].total.saved.0), (26, 0));
+            assert_eq!((totals.groups[0].total.cost, totals.groups[0].total.saved), (26, 0));
             let total = totals.groups[0].total;
-            assert_eq!((total.cached_input, total.prompt_cache_saved.0), (8, 0));
+            assert_eq!((total.cached_input, total.prompt_cache_saved), (8, 0));
         }
     }
 

@@ -269,7 +269,7 @@ impl<'a> ReceiptInserter<'a> {
         let edge = self.ids.edge(self.connection, edge)?;
         encode_charges(&receipt.charges, &mut self.charges);
         let usage = &receipt.usage;
-        let tool_uses = Some(usage.tool_uses.0).filter(|uses| *uses != base::ToolUses::NONE);
+        let tool_uses = Some(usage.tool_uses).filter(|uses| *uses != base::ToolUses::NONE);
         let own = params![
             edge,
             dims,
@@ -285,10 +285,10 @@ impl<'a> ReceiptInserter<'a> {
             receipt.user.map(user_number),
             tier_column(usage),
             receipt.routing.saved.map_or(0, |saved| to_sql_int(saved.0)),
-            receipt.routing.prompt_cache_saved.0,
+            receipt.routing.prompt_cache_saved,
             tool_uses.and_then(|uses| serde_json::to_string(&uses).ok()),
-            usage.reported_cost.0.map(|cost| to_sql_int(cost.0)),
-            receipt.routing.unpriced.0,
+            usage.reported_cost.map(|cost| to_sql_int(cost.0)),
+            receipt.routing.unpriced,
             receipt.routing.all_tags.as_str(),
         ];
         for (value, number) in own.iter().zip(1_usize..) {
@@ -307,8 +307,8 @@ impl<'a> ReceiptInserter<'a> {
 pub(crate) const REGIONAL: &str = "+regional";
 
 fn tier_column(usage: &base::Usage) -> Option<String> {
-    let tier = usage.service_tier.0.map(ServiceTier::as_str);
-    if usage.regional.0 == Some(true) {
+    let tier = usage.service_tier.map(ServiceTier::as_str);
+    if usage.regional == Some(true) {
         Some([tier.unwrap_or_default(), REGIONAL].concat())
     } else {
         tier.map(str::to_owned)

@@ -27,11 +27,11 @@ pub struct ReceiptTotal {
     /// Cost in nano-dollars.
     pub cost: u64,
     /// The cost that hits of the response cache avoided, in nano-dollars.
-    #[serde(default)]
-    pub saved: Since<2, u64>,
+    #[serde(default, with = "Since::<2>")]
+    pub saved: u64,
     /// The nano-dollars that upstreams' prompt caches saved, less the surcharge for writing to them. It can be negative.
-    #[serde(default)]
-    pub prompt_cache_saved: Since<3, i64>,
+    #[serde(default, with = "Since::<3>")]
+    pub prompt_cache_saved: i64,
 }
 
 /// The columns of [`ReceiptTotal`], in the order in which they are written and read.
@@ -64,7 +64,7 @@ impl ReceiptTotal {
             cached_input: receipt.usage.cached_input.0.min(MAX_SUM),
             output: receipt.usage.output.0.min(MAX_SUM),
             cost: receipt.cost.0.min(MAX_SUM),
-            saved: Since(receipt.routing.saved.map_or(0, |saved| saved.0.min(MAX_SUM))),
+            saved: receipt.routing.saved.map_or(0, |saved| saved.0.min(MAX_SUM)),
             prompt_cache_saved: receipt.routing.prompt_cache_saved,
         }
     }
@@ -79,8 +79,8 @@ impl ReceiptTotal {
         self.cached_input = sum(self.cached_input, more.cached_input);
         self.output = sum(self.output, more.output);
         self.cost = sum(self.cost, more.cost);
-        self.saved.0 = sum(self.saved.0, more.saved.0);
-        self.prompt_cache_saved.0 = self.prompt_cache_saved.0.saturating_add(more.prompt_cache_saved.0);
+        self.saved = sum(self.saved, more.saved);
+        self.prompt_cache_saved = self.prompt_cache_saved.saturating_add(more.prompt_cache_saved);
     }
 
     fn unsigned_columns(&self) -> [i64; 8] {
@@ -92,7 +92,7 @@ impl ReceiptTotal {
             self.cached_input,
             self.output,
             self.cost,
-            self.saved.0,
+            self.saved,
         ]
         .map(to_sql_int)
     }
@@ -109,8 +109,8 @@ impl ReceiptTotal {
             cached_input: at(4)?,
             output: at(5)?,
             cost: at(6)?,
-            saved: Since(at(7)?),
-            prompt_cache_saved: Since(row.get(first + 8)?),
+            saved: at(7)?,
+            prompt_cache_saved: row.get(first + 8)?,
         })
     }
 }
@@ -158,7 +158,7 @@ impl HourlySums {
             adding.join(", ")
         ))?;
         for ((hour, dims), (total, last)) in &self.0 {
-            let sums = total.unsigned_columns().into_iter().chain([total.prompt_cache_saved.0]);
+            let sums = total.unsigned_columns().into_iter().chain([total.prompt_cache_saved]);
             put.execute(rusqlite::params_from_iter([*hour, *dims, *last].into_iter().chain(sums)))?;
         }
         Ok(())

@@ -37,10 +37,10 @@ fn receipt(seed: u64) -> Receipt {
         scenario: seed.is_multiple_of(5).then(|| word("support")),
         user: (!seed.is_multiple_of(7)).then_some(UserHash(1 << 63 | (seed % 4))),
         model: (!seed.is_multiple_of(11)).then_some(model),
-        tenant_generation: base::Since(0),
-        requested_model: base::Since(seed.is_multiple_of(2).then(|| word("route"))),
-        routing: base::Since(wire::ledger::ReceiptRouting {
-            all_tags: base::Since::default(),
+        tenant_generation: 0,
+        requested_model: seed.is_multiple_of(2).then(|| word("route")),
+        routing: wire::ledger::ReceiptRouting {
+            all_tags: Default::default(),
             unpriced: seed.is_multiple_of(13).into(),
             rule: seed.is_multiple_of(6).then(|| word("night")),
             rollout: seed.is_multiple_of(2).then(|| wire::rollout::RolloutArm {
@@ -53,13 +53,13 @@ fn receipt(seed: u64) -> Receipt {
             }),
             saved: (seed % 4 == 1).then_some(NanoUsd(seed % 3 * 500)),
             tool: (seed % 8 == 3).then(|| "get_issue".to_owned()),
-            prompt_cache_saved: base::Since((seed % 5).cast_signed() * 300 - 300),
-            attributes: base::Since(wire::attributes::Attributes {
+            prompt_cache_saved: (seed % 5).cast_signed() * 300 - 300,
+            attributes: wire::attributes::Attributes {
                 environment: seed.is_multiple_of(2).then(|| word("production")),
                 labels: wire::attributes::TextSet::from_lines(["", "team=a\nunit=b"][(seed % 2) as usize]),
                 tags: wire::attributes::TextSet::from_lines(["", "job:a", "beta"][(seed % 3) as usize]),
-            }),
-        }),
+            },
+        },
         operation: Some(Operation::Chat),
         region: word("eu"),
         served_by: (!seed.is_multiple_of(4)).then(|| "us".to_owned()),
@@ -67,7 +67,7 @@ fn receipt(seed: u64) -> Receipt {
         provider_key: seed.is_multiple_of(8).then(|| word("team-a")),
         attempts: (seed % 4) as u16,
         usage: Usage {
-            regional: base::Since(seed.is_multiple_of(3).then_some(true)),
+            regional: seed.is_multiple_of(3).then_some(true),
             media: base::MediaInput { image_input: 2, video_input: 3, cached_audio: 5, cached_image: 7 }
                 .map(|of| u32::try_from(seed % of).unwrap())
                 .into(),
@@ -80,16 +80,16 @@ fn receipt(seed: u64) -> Receipt {
             audio_output: Tokens(seed % 13),
             images: (seed % 2) as u32,
             busy_ms: (seed % 9_000) as u32,
-            cache_write_1h: base::Since(Tokens(seed % 4)),
-            image_output: base::Since(Tokens(seed % 17)),
-            web_searches: base::Since((seed % 6) as u32),
-            tool_uses: base::Since({
+            cache_write_1h: Tokens(seed % 4),
+            image_output: Tokens(seed % 17),
+            web_searches: (seed % 6) as u32,
+            tool_uses: {
                 let mut uses = base::ToolUses::NONE;
                 uses.set(base::HostedTool::FileSearch, seed % 3);
                 uses
-            }),
-            reported_cost: base::Since(seed.is_multiple_of(4).then_some(NanoUsd(seed * 7_919))),
-            service_tier: base::Since(base::ServiceTier::ALL.get((seed % 7) as usize).copied()),
+            },
+            reported_cost: seed.is_multiple_of(4).then_some(NanoUsd(seed * 7_919)),
+            service_tier: base::ServiceTier::ALL.get((seed % 7) as usize).copied(),
         },
         estimated: seed.is_multiple_of(5),
         price_from: (!seed.is_multiple_of(6)).then(|| WallMs::from_millis(seed)),

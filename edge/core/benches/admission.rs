@@ -53,8 +53,8 @@ fn funded() -> Wallet {
             mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
-            credit: base::Since::default(),
-            user_limits: base::Since::default(),
+            credit: Default::default(),
+            user_limits: Default::default(),
         };
         ledger.set_budget(&budget);
         budgets.insert(budget.name.clone(), budget);

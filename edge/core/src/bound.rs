@@ -319,7 +319,7 @@ mod tests {
         ] {
             let mut model = Model { context: Some(Tokens(context)), output_cap: Some(Tokens(50)), ..model() };
             model.request.cap_field = cap_field.map(str::to_owned);
-            let profile = std::sync::Arc::make_mut(&mut model.profile.0);
+            let profile = std::sync::Arc::make_mut(&mut model.profile);
             profile.traits = profile.traits.resolved("glm-5.1", host);
             let bound = CostBound::of(&text(100), Operation::Chat, &model, true, NOW);
             assert_eq!(bound.output, Some(Tokens(held)), "{host}");
@@ -496,7 +496,7 @@ mod tests {
     #[test]
     fn extras_are_held_only_where_they_are_requested_and_priced() {
         let mut price = PriceVersion { rates: rates(), ..PriceVersion::default() };
-        price.service_tiers.0.push(price.scaled(ServiceTier::Priority, 3_000));
+        price.service_tiers.push(price.scaled(ServiceTier::Priority, 3_000));
         price.default_web_search(NanoUsd(10_000));
         let plain = Model { context: Some(Tokens(1_000)), ..model() };
         let priced = Model { price: Some(Price { versions: vec![price] }), ..plain.clone() };
@@ -596,8 +596,8 @@ mod tests {
             timeouts: Timeouts::default(),
             limits: Limits::default(),
             serving: std::sync::Arc::default(),
-            profile: base::Since::default(),
-            policy: base::Since::default(),
+            profile: Default::default(),
+            policy: Default::default(),
         }
     }
 }

@@ -303,7 +303,7 @@ fn format_id(id: u64) -> String {
 fn id_if_same(known: &Replica, announced: &Replica) -> Option<u64> {
     let before = known.policy.registration.as_ref().filter(|_| known.name == announced.name)?;
     let mut announced = announced.clone();
-    let record = &mut std::sync::Arc::make_mut(&mut announced.policy.0).registration;
+    let record = &mut std::sync::Arc::make_mut(&mut announced.policy).registration;
     *record =
         record.take().map(|record| ReplicaRegistration { id: before.id, since: before.since, ..record });
     (announced == *known).then_some(before.id)

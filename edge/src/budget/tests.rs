@@ -443,8 +443,8 @@ fn budgets(limit: u64) -> BTreeMap<Name, Budget> {
         mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
-        credit: base::Since::default(),
-        user_limits: base::Since::default(),
+        credit: Default::default(),
+        user_limits: Default::default(),
     };
     [(name, budget)].into()
 }

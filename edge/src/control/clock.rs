@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use base::Only;
 use mesh::{MeshConnection, MeshError};
 use runtime::Host;
 use wire::clock::{AgreedTime, ClockReport};
@@ -24,7 +23,7 @@ pub(super) async fn follow(host: &Host, connection: &MeshConnection) -> ! {
 }
 
 async fn compare(host: &Host, connection: &MeshConnection) -> Result<!, MeshError> {
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Clock(Only(()))).await?;
+    let (mut sender, mut receiver) = connection.open(StreamPurpose::Clock(())).await?;
     sender.set_priority(1);
     let mut was_wrong = false;
     loop {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::level::MIN_LEVEL;
-use base::{Epoch, Incarnation, Mono, Since, Stamp};
+use base::{Epoch, Incarnation, Mono, Stamp};
 use edge_core::delivery::DeliveryWindow;
 use runtime::{Host, Lock, StopToken};
 use telemetry::metrics::UnknownUsageMetrics;
@@ -127,10 +127,10 @@ impl ControlSession {
             last,
             mesh: *self.advertise.borrow(),
             have,
-            progress: Since(Some(EdgeProgress {
+            progress: Some(EdgeProgress {
                 keys: keys_digest(snapshot.catalog()),
                 receipts: self.budgets.unsent(),
-            })),
+            }),
         }
     }
 
@@ -246,14 +246,14 @@ impl ControlSession {
                 }
                 tracing::info!(incarnation = %welcome.incarnation, level = welcome.level, "attached to central");
             }
-            ToEdge::Part(part) => self.state.lock().assembler.add_part(&self.snapshots.load(), part.0)?,
+            ToEdge::Part(part) => self.state.lock().assembler.add_part(&self.snapshots.load(), part)?,
             ToEdge::Snapshot { stamp, epoch, objects } => {
                 let mut state = self.state.lock();
                 state.assembled =
                     Some((stamp, state.assembler.snapshot(&self.snapshots.load(), epoch, objects)?));
             }
             ToEdge::Delta { stamp, from, epoch, changes } => self.delta(stamp, from, epoch, changes)?,
-            ToEdge::Nodes { stamp, nodes, directory } => self.nodes(stamp, nodes, directory.0),
+            ToEdge::Nodes { stamp, nodes, directory } => self.nodes(stamp, nodes, directory),
             ToEdge::Grants(grants) => self.budgets.granted(&grants),
             ToEdge::ReceiptsApplied { incarnation, next } => self.budgets.applied(incarnation, next),
             ToEdge::Closed { incarnation } => {
@@ -264,8 +264,8 @@ impl ControlSession {
             ToEdge::Superseded if base::mutant!(SupersededGoesOn) => {}
             ToEdge::Superseded => return Ok(SessionStep::Superseded),
             ToEdge::Unavailable { reason } => return Err(reason),
-            ToEdge::GrantsPaused(is_paused) => self.budgets.set_grants_paused(is_paused.0),
-            ToEdge::Level(level) => self.raise_level(level.0),
+            ToEdge::GrantsPaused(is_paused) => self.budgets.set_grants_paused(is_paused),
+            ToEdge::Level(level) => self.raise_level(level),
         }
         Ok(SessionStep::Continue)
     }
@@ -297,15 +297,14 @@ impl ControlSession {
         if let Some((stamp, epoch)) = state.applied.take() {
             messages.push(ToCentral::Applied { stamp, epoch });
         }
-        messages
-            .extend(self.budgets.transfer_batches().into_iter().map(base::Only).map(ToCentral::Transfers));
+        messages.extend(self.budgets.transfer_batches().into_iter().map(ToCentral::Transfers));
         messages.extend(self.budgets.report().map(ToCentral::Report));
         self.receipts(&mut state, now, &mut messages);
         self.final_reports(&mut state, now, &mut messages);
         let rollouts = self.snapshots.load().rollouts().take_reports(now);
-        messages.extend((!rollouts.is_empty()).then_some(ToCentral::Rollouts(base::Only(rollouts))));
+        messages.extend((!rollouts.is_empty()).then_some(ToCentral::Rollouts(rollouts)));
         let issuers = self.snapshots.key_requests().take_unsent();
-        messages.extend(issuers.into_iter().map(base::Only).map(ToCentral::UnknownSigningKey));
+        messages.extend(issuers.into_iter().map(ToCentral::UnknownSigningKey));
         if now >= state.health_due {
             state.health_due = now + HEALTH_INTERVAL;
             messages.push(ToCentral::Health(self.health(&state)));
@@ -361,13 +360,15 @@ impl ControlSession {
             in_flight: self.budgets.open_calls(),
             draining: self.draining.is_requested(),
             links,
-            disk: Since(self.budgets.disk()),
-            open_files: Since(self.host.environment().open_files()),
-            unknown_counters: Since(
-                self.unknown_usage.iter().flat_map(|usage| usage.recent(self.host.now())).collect(),
-            ),
-            oldest_write_age_s: Since(self.host.oldest_write_age().as_secs()),
-            certificates: Since(state.certificates.clone()),
+            disk: self.budgets.disk(),
+            open_files: self.host.environment().open_files(),
+            unknown_counters: self
+                .unknown_usage
+                .iter()
+                .flat_map(|usage| usage.recent(self.host.now()))
+                .collect(),
+            oldest_write_age_s: self.host.oldest_write_age().as_secs(),
+            certificates: state.certificates.clone(),
         }
     }
 

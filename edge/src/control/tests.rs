@@ -139,8 +139,8 @@ impl Central {
                 weight: 1,
                 priority: Priority::Interactive,
                 steering: std::sync::Arc::default(),
-                storage: base::Since::default(),
-                policy: base::Since::default(),
+                storage: Default::default(),
+                policy: Default::default(),
             }),
             CatalogObject::Budget(Budget {
                 id: BudgetId(0),
@@ -153,8 +153,8 @@ impl Central {
                 mode: BudgetMode::Strict,
                 thresholds: Vec::new(),
                 horizon_ms: 60_000,
-                credit: base::Since::default(),
-                user_limits: base::Since::default(),
+                credit: Default::default(),
+                user_limits: Default::default(),
             }),
         ];
         let change = CatalogChange {
@@ -209,7 +209,7 @@ impl Central {
             ToCentral::Report(report) => Command::Reports(vec![(name(), report)]),
             ToCentral::Receipts(batch) => Command::Receipts { edge: name(), batch },
             ToCentral::FinalReport(report) => Command::FinalReport { edge: name(), report },
-            ToCentral::Transfers(batch) => Command::Transfers((name(), batch.0).into()),
+            ToCentral::Transfers(batch) => Command::Transfers((name(), batch).into()),
             ToCentral::Hello(_)
             | ToCentral::Applied { .. }
             | ToCentral::Health(_)

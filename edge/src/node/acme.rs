@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, Role};
+use base::{Mono, Name, Role};
 use geodns::LiveZone;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock, StopToken};
@@ -178,7 +178,7 @@ impl AcmeResponder {
 
     /// Central ends the stream before any update if ACME is off there, which lasts as long as the connection.
     async fn receive(&self, connection: &MeshConnection) -> Result<(), MeshError> {
-        let (mut sender, mut receiver) = connection.open(StreamPurpose::Acme(Only(()))).await?;
+        let (mut sender, mut receiver) = connection.open(StreamPurpose::Acme(())).await?;
         let subscription = self.subscription.borrow().clone();
         sender.send(FrameKind::RPC_REQUEST, &subscription).await?;
         let mut update = match receiver.expect(FrameKind::RPC_REPLY).await {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Name, Only, Role};
+use base::{Name, Role};
 use egress::Egress;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, StopToken};
@@ -117,7 +117,7 @@ impl CredentialSubscriber {
     }
 
     async fn receive(&self, connection: &MeshConnection) -> Result<(), MeshError> {
-        let (_open, mut receiver) = connection.open(StreamPurpose::Credentials(Only(()))).await?;
+        let (_open, mut receiver) = connection.open(StreamPurpose::Credentials(())).await?;
         loop {
             let set: CredentialSet = receiver.expect(FrameKind::RPC_REPLY).await?;
             self.held.send_if_modified(|held| {

@@ -150,7 +150,7 @@ fn local_replicas<'a>(
 }
 
 fn lookup(replica: &Replica) -> Option<Lookup> {
-    let records = replica.policy.discover.0?;
+    let records = replica.policy.discover?;
     let origin: Origin = replica.url.split('?').next()?.parse().ok()?;
     Some((origin.host().to_owned(), origin.port(), records))
 }

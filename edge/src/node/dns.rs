@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::{Epoch, RegionName, Role, Since};
+use base::{Epoch, RegionName, Role};
 use geodns::{GeoService, GeoSources, GeoStartError};
 use mesh::FrameSender;
 use runtime::{Host, StopHandle, StopToken};
@@ -307,6 +307,6 @@ fn local_health(edge: &Edge) -> HealthReport {
     HealthReport {
         ready: edge.why_not_ready().is_none(),
         load_per_mille: u16::try_from(load.unwrap_or(0)).unwrap_or(u16::MAX),
-        announcement: Since(edge.dns.lock().as_ref().map(|report| report.announcement)),
+        announcement: edge.dns.lock().as_ref().map(|report| report.announcement),
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn watch(edge: Arc<Edge>, stop: StopToken) {
 /// Whether every model whose replicas in this region need a credential has a replica in the pool.
 pub(super) fn has_replica_credentials(edge: &Edge) -> bool {
     edge.snapshots.load().catalog().models.values().all(|model| {
-        !model.replicas.iter().any(|replica| *replica.authenticated && replica.region == edge.node.region)
+        !model.replicas.iter().any(|replica| replica.authenticated && replica.region == edge.node.region)
             || edge.dispatcher.egress().serves(ServeAt::Replicas, &model.name)
     })
 }

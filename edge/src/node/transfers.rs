@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Only, Role};
+use base::Role;
 use edge_core::wallet::CreditRegion;
 use mesh::{FrameSender, MeshConnection, MeshError};
 use runtime::StopToken;
@@ -71,7 +71,7 @@ fn region(edge: &Edge) -> Option<CreditRegion> {
 
 async fn ask_in_turn(edge: &Edge, mut request: CreditRequest) {
     for sibling in edge.dispatcher.sibling_connections(&edge.node) {
-        let query = SiblingQuery::Credit(Only(request.clone()));
+        let query = SiblingQuery::Credit(request.clone());
         let budgets = edge.budgets.clone();
         let asking = edge.host.spawn("credit-request", async move {
             match sibling.send_request(&SIBLING_CREDIT, &query).await {

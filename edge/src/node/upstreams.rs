@@ -63,7 +63,7 @@ pub(super) fn replicas(
                     replica.at_endpoint(&model.name, endpoint).filter(|one| !is_latched(&one.name))?;
                 Some(Upstream {
                     name,
-                    policy: policy.0,
+                    policy: policy,
                     origin: upstream.origin.at_address(endpoint.address)?,
                     ..upstream.clone()
                 })
@@ -93,7 +93,7 @@ pub(crate) fn with_credential(
     replica: &Replica,
     credentials: &CredentialSet,
 ) -> Option<Upstream> {
-    if !*replica.authenticated {
+    if !replica.authenticated {
         return Some(upstream);
     }
     let issued = if replica.is_placed() {

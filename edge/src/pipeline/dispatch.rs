@@ -245,7 +245,7 @@ impl Dispatcher {
         state: &mut CallState,
     ) -> Result<StartedResponse, Box<CallError>> {
         let head = &mut outbound.head;
-        head.retries.0 = route.retries_left(&planned.attempt.candidate);
+        head.retries = route.retries_left(&planned.attempt.candidate);
         self.avoid_failed_relay(&mut planned.attempt, route);
         state.begin_attempt(&planned.attempt, *bound, outbound.losses);
         route.trace_attempt(planned);
@@ -355,10 +355,10 @@ impl Dispatcher {
             && target.0.path.is_provider()
             && !is_converted
         {
-            outbound.head.purpose.0 = CallPurpose::Background(mode.into());
+            outbound.head.purpose = CallPurpose::Background(mode.into());
         }
         if let Some(resumption) = open.arrival.resumption() {
-            let purpose = &mut outbound.head.purpose.0;
+            let purpose = &mut outbound.head.purpose;
             if !matches!(purpose, CallPurpose::Background(_))
                 || target.0.candidate.model.name != resumption.model
             {
@@ -366,7 +366,7 @@ impl Dispatcher {
                     dialect::canon::ConversionError::new("model", "no longer runs background responses");
                 return Err(OutboundError::Unsupported(why.into()));
             }
-            *purpose = CallPurpose::Resumption(base::Only(Box::new(resumption.at_provider.clone())));
+            *purpose = CallPurpose::Resumption(Box::new(resumption.at_provider.clone()));
         }
         open.mark_continuation(&mut outbound);
         Ok(Box::new(outbound))
@@ -468,11 +468,11 @@ impl Dispatcher {
                 OutboundError::Unsupported(_) => Code::InvalidRequest,
             },
         )?;
-        (outbound.head.purpose.0, outbound.translation) = (CallPurpose::Shadow, None);
+        (outbound.head.purpose, outbound.translation) = (CallPurpose::Shadow, None);
         // A batch would share its attempts with clients' calls.
-        outbound.head.batch.0 = None;
+        outbound.head.batch = None;
         // No client could delete the copy's response.
-        if outbound.head.dialect == wire::catalog::Dialect::Responses && !*outbound.head.is_compaction {
+        if outbound.head.dialect == wire::catalog::Dialect::Responses && !outbound.head.is_compaction {
             outbound.body = copies::unstored(&self.host, &outbound.body).await.ok_or(Code::InvalidRequest)?;
         }
         let mut failed = match self.attempt(&mut planned, (outbound, &bound), call, route, state).await {

@@ -128,7 +128,7 @@ async fn claim_key(
             drop(guard);
             return repeat(store, &claim, api_key, first).await;
         }
-        (Some(ClaimResponse::Archived(first)), _) => return Err(IdempotencyError::Archived(first.0)),
+        (Some(ClaimResponse::Archived(first)), _) => return Err(IdempotencyError::Archived(first)),
         (Some(ClaimResponse::Full), _) => return Err(IdempotencyError::Full),
         (Some(ClaimResponse::Concluded), _) | (None, IdempotencyFallback::Refuse) => {
             return Err(IdempotencyError::Unavailable);

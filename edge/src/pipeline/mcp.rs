@@ -341,8 +341,8 @@ fn access(caller: &Caller) -> Access<'_> {
     let app = catalog.apps.get(&(principal.tenant.clone(), principal.app.clone()));
     Access {
         tenant: principal.tenant_policy.caller.mcp.as_deref(),
-        app: app.and_then(|app| app.policy.0.as_ref()?.mcp.as_deref()),
-        key: principal.definition(catalog).and_then(|key| key.policy.0.as_ref()?.mcp.as_deref()),
+        app: app.and_then(|app| app.policy.as_ref()?.mcp.as_deref()),
+        key: principal.definition(catalog).and_then(|key| key.policy.as_ref()?.mcp.as_deref()),
     }
 }
 

@@ -119,9 +119,9 @@ impl Overrides {
     /// [`Elapsed`] if the client's total timeout has passed.
     pub(crate) fn apply_timeouts(&self, head: &mut CallHead, since_arrival: Duration) -> Result<(), Elapsed> {
         if self.has_timeouts() {
-            (head.timeouts, head.shortened.0) = self.timeouts(head.timeouts, since_arrival).ok_or(Elapsed)?;
+            (head.timeouts, head.shortened) = self.timeouts(head.timeouts, since_arrival).ok_or(Elapsed)?;
             // The other calls of a batch would share these timeouts.
-            head.batch.0 = None;
+            head.batch = None;
         }
         Ok(())
     }
@@ -155,8 +155,8 @@ fn is_allowed(setting: Override, caller: &Caller) -> bool {
         catalog
             .apps
             .get(&(principal.tenant.clone(), principal.app.clone()))
-            .and_then(|app| app.policy.0.as_deref()),
-        principal.definition(catalog).and_then(|key| key.policy.0.as_deref()),
+            .and_then(|app| app.policy.as_deref()),
+        principal.definition(catalog).and_then(|key| key.policy.as_deref()),
     ];
     let lists: Vec<&BTreeSet<Override>> =
         policies.into_iter().filter_map(|policy| policy?.overrides.as_ref()).collect();

@@ -6,7 +6,7 @@ mod target;
 use std::pin::pin;
 use std::time::Duration;
 
-use base::{Code, Only, Since};
+use base::Code;
 use bytes::Bytes;
 use dialect::ClientApi;
 use edge_core::plan::{ModelRole, TargetAttempt};
@@ -136,7 +136,7 @@ fn resolve(edge: &Edge, request: &mut CallRequest, method: &Method) -> Result<Li
         NameError::Forbidden => forbidden("is outside the `models` of the key"),
     })?;
     let candidate = caller.routes().model(&name).ok_or_else(no_route)?;
-    let settings = candidate.model.policy.passthrough.0.as_ref().ok_or_else(no_route)?;
+    let settings = candidate.model.policy.passthrough.as_ref().ok_or_else(no_route)?;
     details.requested_model = Some(candidate.model.name.clone());
     let entry = settings
         .find(method.as_str(), &path)
@@ -198,16 +198,16 @@ async fn dispatch(
     let overrides = arrival.overrides.clone();
     let started = arrival.started;
     let runs_once = line.method != "GET";
-    let may_retain = Since(arrival.allows_retention(&open.caller, body.len() as u64));
+    let may_retain = arrival.allows_retention(&open.caller, body.len() as u64);
     let credential = open.caller.routes().model(name).and_then(|model| open.caller.credential_at(model));
     let head = |attempt: &TargetAttempt, elapsed: Duration, queue_timeout: Duration| {
         let mut head = CallHead {
             operation: Operation::Passthrough,
             headers: headers.clone(),
-            keys: Since(keys.clone()),
+            keys: keys.clone(),
             may_retain,
-            credential: Since(credential.clone()),
-            purpose: Since(CallPurpose::Passthrough(Only(Box::new(line.clone())))),
+            credential: credential.clone(),
+            purpose: CallPurpose::Passthrough(Box::new(line.clone())),
             ..sender.head(attempt, attempt.candidate.model.timeouts, elapsed, queue_timeout)?
         };
         overrides.apply_timeouts(&mut head, edge.host.now().since(started)).ok()?;

@@ -37,7 +37,7 @@ pub(crate) mod wait_group;
 
 use std::sync::Arc;
 
-use base::{Blame, Code, Mono, Name, RequestId, Since, Usage};
+use base::{Blame, Code, Mono, Name, RequestId, Usage};
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::canon::LossReport;
@@ -234,7 +234,7 @@ impl CallState {
         if let Some(open) = &mut self.0 {
             let now = open.services.now();
             let last = failed.notes.last().filter(|note| usize::from(note.hop) + 1 == failed.tail.hops.len());
-            open.attempts.upstream_request_id = last.and_then(|note| note.request_id.0.clone());
+            open.attempts.upstream_request_id = last.and_then(|note| note.request_id.clone());
             if open.keep_caller_timeout(failed, now) {
                 return;
             }
@@ -539,20 +539,18 @@ impl OpenCall {
             outcome,
             code,
             charges: Vec::new(),
-            tenant_generation: Since(principal.tenant_id.generation),
-            requested_model: Since(requested_model),
-            routing: Since(ReceiptRouting {
+            tenant_generation: principal.tenant_id.generation,
+            requested_model: requested_model,
+            routing: ReceiptRouting {
                 rule: self.details.rule.clone(),
                 rollout: self.rollout_arm(),
                 tool: self.billing.tool.clone(),
-                all_tags: Since(tags.cloned().unwrap_or_default()),
-                attributes: Since(attributes),
-                unpriced: Since(self.is_unpriced(bill)),
-                prompt_cache_saved: Since(
-                    self.price().map_or(0, |price| price.prompt_cache_saving(&bill.usage)),
-                ),
+                all_tags: tags.cloned().unwrap_or_default(),
+                attributes: attributes,
+                unpriced: self.is_unpriced(bill),
+                prompt_cache_saved: self.price().map_or(0, |price| price.prompt_cache_saving(&bill.usage)),
                 ..ReceiptRouting::default()
-            }),
+            },
         }
     }
 

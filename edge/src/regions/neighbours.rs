@@ -64,8 +64,8 @@ impl RegionSteering {
                 for signal in &report.signals {
                     match *signal {
                         LoadSignal::InFlight { replica, .. } => changed.push(replica),
-                        LoadSignal::Limit(limit) => prefixes.adopt_limit(limit.0, now),
-                        LoadSignal::Timing(timing) => prefixes.add_remote_timing(timing.0, now),
+                        LoadSignal::Limit(limit) => prefixes.adopt_limit(limit, now),
+                        LoadSignal::Timing(timing) => prefixes.add_remote_timing(timing, now),
                         LoadSignal::Load(..) | LoadSignal::Speed(_) | LoadSignal::Impairments(_) => {}
                     }
                 }
@@ -102,12 +102,12 @@ impl Neighbour {
                 LoadSignal::InFlight { replica, calls, prefill_us } if is_sibling => {
                     self.in_flight.insert(replica, (calls, Duration::from_micros(prefill_us.into()), now));
                 }
-                LoadSignal::Impairments(theirs) if is_sibling => self.impairments = Some((theirs.0, now)),
+                LoadSignal::Impairments(theirs) if is_sibling => self.impairments = Some((theirs, now)),
                 LoadSignal::InFlight { .. }
                 | LoadSignal::Impairments(_)
                 | LoadSignal::Limit(_)
                 | LoadSignal::Timing(_) => {}
-                LoadSignal::Speed(base::Only((pool, speed))) => self.speeds.extend([(pool, (speed, now))]),
+                LoadSignal::Speed((pool, speed)) => self.speeds.extend([(pool, (speed, now))]),
             }
         }
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Name, Only};
+use base::Name;
 use wire::regions::{LearnedLimit, LimitSource, LoadSignal, PoolId, PoolLoadReport};
 
 const ROUND: Duration = Duration::from_millis(250);
@@ -109,9 +109,9 @@ fn idle_value(signal: LoadSignal) -> Option<(Subject, LoadSignal)> {
             (calls == 0).then_some((Subject::Replica(replica), signal))
         }
         LoadSignal::Impairments(_) => Some((Subject::Edge, signal)),
-        LoadSignal::Limit(Only((replica, limit))) => Some((
+        LoadSignal::Limit((replica, limit)) => Some((
             Subject::Limit { replica, is_from_refusals: limit.source == LimitSource::Refusals },
-            LoadSignal::Limit(Only((replica, LearnedLimit { ttl_ms: 0, ..limit }))),
+            LoadSignal::Limit((replica, LearnedLimit { ttl_ms: 0, ..limit })),
         )),
         LoadSignal::Speed(_) | LoadSignal::Timing(_) => None,
     }
@@ -168,7 +168,7 @@ mod tests {
             let is_active = |&round: &u32| {
                 schedule.next_round();
                 let limit = LearnedLimit { calls, ttl_ms: 60_000 - round, source: LimitSource::Refusals };
-                !schedule.active(&[LoadSignal::Limit(Only((1, limit)))]).is_empty()
+                !schedule.active(&[LoadSignal::Limit((1, limit))]).is_empty()
             };
             (0..10).filter(is_active).count()
         };

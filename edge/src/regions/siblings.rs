@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Only, Role};
+use base::Role;
 use wire::prompt::PrefixNote;
 use wire::regions::{LoadDatagram, LoadSignal};
 
@@ -26,7 +26,7 @@ pub(super) async fn send_changes(edge: &LocalEdge, sequence: u64) {
         let update = edge.egress.prefixes().take_changes(edge.host.now());
         let nodes = edge.snapshots.nodes();
         let mut datagrams = pack(&in_flight_signals(update.in_flight), update.notes, sequence);
-        let timings: Vec<_> = update.timings.into_iter().map(Only).map(LoadSignal::Timing).collect();
+        let timings: Vec<_> = update.timings.into_iter().map(LoadSignal::Timing).collect();
         datagrams.extend(pack(&timings, Vec::new(), sequence));
         let siblings = nodes.iter().filter(|node| node.role == Role::Edge && node.region == edge.region);
         let mut pause = Duration::ZERO;
@@ -87,6 +87,6 @@ mod tests {
         let all = pack(&signals, notes.clone(), u64::MAX);
         assert!(all.iter().all(|one| wire::codec::encode_at(one, 3).unwrap().len() <= 1_100));
         assert!(all.iter().flat_map(|one| &one.signals).eq(&signals));
-        assert!(all.iter().flat_map(|one| &one.prefixes.0).eq(&notes));
+        assert!(all.iter().flat_map(|one| &one.prefixes).eq(&notes));
     }
 }

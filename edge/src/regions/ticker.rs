@@ -290,7 +290,7 @@ impl RegionTicker {
             loads.push(LoadSignal::Load(pool.id, load));
         }
         let mut in_flight = siblings::in_flight_signals(egress.in_flight());
-        in_flight.push(LoadSignal::Impairments(base::Only(self.regions.readiness.lock().report())));
+        in_flight.push(LoadSignal::Impairments(self.regions.readiness.lock().report()));
         for (sibling, impairments, at) in neighbours.impairments() {
             self.regions.readiness.lock().on_report(sibling, impairments, at);
         }
@@ -327,7 +327,7 @@ impl RegionTicker {
                     sequence: self.ticks,
                     receives_nothing: false,
                     signals: signals.to_vec(),
-                    prefixes: base::Since::default(),
+                    prefixes: Default::default(),
                 });
             }
             if scope == ReportScope::All {
@@ -347,7 +347,7 @@ impl RegionTicker {
         let ids = &routers.notice.ids;
         let own: Vec<_> =
             ids.pools().filter_map(|(model, pool)| Some((pool, self.edge.egress.speed(model)?))).collect();
-        self.own_speeds = own.iter().map(|speed| LoadSignal::Speed(base::Only(*speed))).collect();
+        self.own_speeds = own.iter().map(|speed| LoadSignal::Speed(*speed)).collect();
         let mut reports: Vec<_> = own.into_iter().map(|speed| (&self.edge.region, speed)).collect();
         for edge in edges {
             let theirs = self.regions.neighbours.lock().speeds(&edge.name);
@@ -373,7 +373,7 @@ impl RegionTicker {
     /// The limits that this edge has learned, for the others of its region.
     fn limit_signals(&self) -> Vec<LoadSignal> {
         let limits = self.edge.egress.learned_limits().into_iter();
-        limits.map(|limit| LoadSignal::Limit(base::Only(limit))).collect()
+        limits.map(|limit| LoadSignal::Limit(limit)).collect()
     }
 
     fn send_peer_signals(&self, edge: &NodeAddr, datagrams: Vec<LoadDatagram>) {
@@ -393,7 +393,7 @@ impl RegionTicker {
                 sequence: self.ticks,
                 receives_nothing: false,
                 signals: Vec::new(),
-                prefixes: base::Since::default(),
+                prefixes: Default::default(),
             });
         }
     }
@@ -482,7 +482,7 @@ impl RegionTicker {
             plan: routers.schedule.table().stamp,
             rtts_us: self.rtts.iter().map(|(site, rtt)| (*site, micros(*rtt))).collect(),
             silent: self.silent,
-            silent_nodes: base::Since(BTreeSet::clone(&self.regions.silent.borrow())),
+            silent_nodes: BTreeSet::clone(&self.regions.silent.borrow()),
             pools,
             targets: Some(self.target_report(&own, now)).into(),
             outages: own.into_values().flat_map(|load| load.outages).collect(),

@@ -75,8 +75,8 @@ async fn exceeded(spent: u64, most: u64) -> String {
         mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
-        credit: base::Since::default(),
-        user_limits: base::Since::default(),
+        credit: Default::default(),
+        user_limits: Default::default(),
     };
     let limit = budget.limit;
     let spent = Amount(spent);

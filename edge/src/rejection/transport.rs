@@ -19,7 +19,6 @@ impl Rejection {
     pub(crate) fn of_cut(tail: &wire::call::CallTail) -> Self {
         let code = tail.code.unwrap_or(Code::UpstreamCut);
         tail.reason
-            .0
             .as_deref()
             .map_or_else(|| Self::truncated(code), |reason| Self::new(code, reason.to_owned()))
     }

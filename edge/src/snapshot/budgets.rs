@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{BudgetId, ModelName, Name, Only};
+use base::{BudgetId, ModelName, Name};
 use edge_core::plan::{ModelCandidate, TargetAttempt};
 use wire::catalog::{Budget, BudgetScope, Catalog};
 
@@ -29,7 +29,7 @@ impl ModelBudgets {
         let mut compiled = Self::default();
         for budget in catalog.budgets.values() {
             match &budget.scope {
-                BudgetScope::Model(_, name) | BudgetScope::KeyModel(Only((_, name))) => {
+                BudgetScope::Model(_, name) | BudgetScope::KeyModel((_, name)) => {
                     let table = match budget.scope.key() {
                         Some(key) => compiled.by_key.entry(key.clone()).or_default(),
                         None => &mut compiled.by_model,
@@ -44,10 +44,10 @@ impl ModelBudgets {
                     compiled.by_provider.entry(provider.clone()).or_default().push(Arc::new(budget.clone()));
                 }
                 BudgetScope::Shadow(model) => {
-                    compiled.by_shadow.entry(model.0.clone()).or_default().push(Arc::new(budget.clone()));
+                    compiled.by_shadow.entry(model.clone()).or_default().push(Arc::new(budget.clone()));
                 }
-                BudgetScope::Tenants(Only(None)) => compiled.of_mesh.push(Arc::new(budget.clone())),
-                BudgetScope::Tenants(Only(Some((name, value)))) => {
+                BudgetScope::Tenants(None) => compiled.of_mesh.push(Arc::new(budget.clone())),
+                BudgetScope::Tenants(Some((name, value))) => {
                     let by_value = compiled.by_label.entry(name.clone()).or_default();
                     by_value.entry(value.clone()).or_default().push(Arc::new(budget.clone()));
                 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{KeyHash, Name, Priority, SharedMap, Since, TenantId, TenantName, UserHash};
+use base::{KeyHash, Name, Priority, SharedMap, TenantId, TenantName, UserHash};
 use ring::digest;
 use wire::catalog::issuer::{AppChoice, ClientMapping, Issuer};
 use wire::catalog::{Catalog, Key, Limits, Tenant};
@@ -91,13 +91,13 @@ impl ExternalPrincipals {
         let mut next = self.clone();
         let mut affected = tenants.clone();
         affected.extend(old.apps.diff(&new.apps).map(|app| &app.key.0));
-        for issuer in old.issuers.0.diff(&new.issuers.0) {
+        for issuer in old.issuers.diff(&new.issuers) {
             if issuer.old.zip(issuer.new).is_none_or(|(old, new)| old.clients != new.clients) {
                 let mappings = issuer.old.into_iter().chain(issuer.new).flat_map(|one| one.clients.iter());
                 affected.extend(mappings.flat_map(|mapping| &mapping.tenants));
             }
         }
-        if old.issuers.0 != new.issuers.0 {
+        if old.issuers != new.issuers {
             let subjects = new.issuers.values().flat_map(|issuer| {
                 issuer.deny.subjects.iter().map(move |subject| subject_hash(&issuer.url, subject))
             });
@@ -153,7 +153,7 @@ fn unrestricted_key(name: &Name, tenant: &TenantName, app: &Name) -> Key {
         debug: false,
         revoked: false,
         priority: Priority::Interactive,
-        policy: Since::default(),
-        lifecycle: Since::default(),
+        policy: Default::default(),
+        lifecycle: Default::default(),
     }
 }

@@ -30,7 +30,7 @@ impl GuardrailTable {
     /// The table for `new`, given that this is the table for `old`.
     pub(super) fn successor(&self, old: &Catalog, new: &Catalog) -> Self {
         let mut next = self.clone();
-        for change in old.guardrails.0.diff(&new.guardrails.0) {
+        for change in old.guardrails.diff(&new.guardrails) {
             match change.new {
                 Some(new) => next.0.insert(new.name.clone(), Arc::new(CompiledGuardrail::new(new))),
                 None => next.0.remove(change.key),
@@ -69,7 +69,7 @@ impl CompiledGuardrail {
 
     /// The options that take effect, which in the mode `observe` are none that change or refuse a call.
     pub(crate) fn options(&self) -> GuardrailOptions {
-        let options = self.definition.options.0;
+        let options = self.definition.options;
         if self.is_enforced() {
             options
         } else {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use base::{KeyHash, LookupMap, ModelName, Mono, Name, Priority, RegionName, Since, TenantName};
+use base::{KeyHash, LookupMap, ModelName, Mono, Name, Priority, RegionName, TenantName};
 use wire::catalog::policy::ModelPolicy;
 use wire::catalog::{App, Catalog, CatalogObject, Change, Key, Limits, Model, Tenant};
 use wire::idempotency::IdempotencyFallback;
@@ -96,17 +96,17 @@ fn restrict(model: &Model, upstreams: UpstreamKind, catalog: &mut Catalog) -> Mo
     };
     (policy.registry.retries, policy.inference.batching) = (Some(0), None);
     let has_servers = !model.replicas.is_empty() || model.serving.placement.is_some();
-    let mut model = Model { policy: Since(Arc::new(policy)), ..model.clone() };
+    let mut model = Model { policy: Arc::new(policy), ..model.clone() };
     model.timeouts.total_ms = model.timeouts.total_ms.min(MAX_CALL_MS);
     Arc::make_mut(&mut model.serving).latch_on.clear();
     let Some(provider) = model.provider.as_ref().and_then(|name| catalog.providers.get_mut(name)) else {
         return model;
     };
     let most = model.resolved_traits(Some(provider)).max_reasoning_budget;
-    Arc::make_mut(&mut model.profile.0).traits.max_reasoning_budget = most.min(Some(MAX_REASONING_TOKENS));
+    Arc::make_mut(&mut model.profile).traits.max_reasoning_budget = most.min(Some(MAX_REASONING_TOKENS));
     if has_servers {
         // Clients reach such a model only through the APIs that it declares itself.
-        Arc::make_mut(&mut provider.profile.0).apis = Default::default();
+        Arc::make_mut(&mut provider.profile).apis = Default::default();
     }
     match upstreams {
         UpstreamKind::Provider => {
@@ -115,7 +115,7 @@ fn restrict(model: &Model, upstreams: UpstreamKind, catalog: &mut Catalog) -> Mo
         }
         UpstreamKind::Replicas => {
             model.inherit_pricing(provider);
-            (model.profile.0, model.provider) = (model.profile_at(provider), None);
+            (model.profile, model.provider) = (model.profile_at(provider), None);
         }
     }
     model
@@ -136,16 +136,16 @@ fn own_caller() -> [CatalogObject; 3] {
             priority,
             idempotency_fallback: IdempotencyFallback::Refuse,
             steering: Arc::default(),
-            storage: Since::default(),
-            policy: Since::default(),
+            storage: Default::default(),
+            policy: Default::default(),
         }),
         CatalogObject::App(App {
             tenant: tenant.clone(),
             name: name.clone(),
             limits,
-            policy: Since::default(),
-            generation: Since(0),
-            personal_keys: Since(None),
+            policy: Default::default(),
+            generation: 0,
+            personal_keys: None,
         }),
         CatalogObject::Key(Key {
             name: name.clone(),
@@ -157,8 +157,8 @@ fn own_caller() -> [CatalogObject; 3] {
             debug: false,
             revoked: false,
             priority,
-            policy: Since::default(),
-            lifecycle: Since::default(),
+            policy: Default::default(),
+            lifecycle: Default::default(),
         }),
     ]
 }

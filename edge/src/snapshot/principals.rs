@@ -212,13 +212,13 @@ impl PrincipalIndex {
         for app in old.apps.diff(&new.apps) {
             set_limiter(&mut next.app_limiters, app.key, app.new.map(|new| new.limits), now);
             let [before, after] = [app.old, app.new]
-                .map(|form| form?.policy.0.as_ref().filter(|policy| is_compiled_into_keys(policy)));
-            let [old_terms, new_terms] = [app.old, app.new].map(|form| form?.personal_keys.0.as_ref());
+                .map(|form| form?.policy.as_ref().filter(|policy| is_compiled_into_keys(policy)));
+            let [old_terms, new_terms] = [app.old, app.new].map(|form| form?.personal_keys.as_ref());
             if before != after || old_terms != new_terms {
                 affected.tenants.insert(&app.key.0);
             }
         }
-        for issuer in old.issuers.0.diff(&new.issuers.0) {
+        for issuer in old.issuers.diff(&new.issuers) {
             let [before, after] =
                 [issuer.old, issuer.new].map(|form| form.map(|one| (&one.deny, one.sign_in.is_some())));
             if before != after {
@@ -366,7 +366,7 @@ impl PrincipalIndex {
             weight: tenant.weight,
             steering: Arc::clone(&tenant.steering),
             tenant_policy: Arc::clone(&tenant.policy),
-            address_policies: [app.policy.0.as_ref(), key.policy.0.as_ref()]
+            address_policies: [app.policy.as_ref(), key.policy.as_ref()]
                 .into_iter()
                 .filter_map(address_policy)
                 .collect(),
@@ -376,11 +376,11 @@ impl PrincipalIndex {
             key_limiter,
             budgets: self.paying_budgets(key),
             scenarios: self.scenarios.get(&key.tenant).cloned().unwrap_or_default(),
-            person: key.lifecycle.as_ref().and_then(|lifecycle| lifecycle.person.0.clone()),
+            person: key.lifecycle.as_ref().and_then(|lifecycle| lifecycle.person.clone()),
             external_key: None,
             guard_model: None,
             is_internal: false,
-            guardrails: [Some(&tenant.policy.caller), app.policy.0.as_deref(), key.policy.0.as_deref()]
+            guardrails: [Some(&tenant.policy.caller), app.policy.as_deref(), key.policy.as_deref()]
                 .into_iter()
                 .flatten()
                 .flat_map(|policy| &policy.guardrails)

@@ -75,7 +75,7 @@ fn a_key_that_has_made_calls_follows_the_attributes_and_guardrails_of_its_app() 
             ..Default::default()
         };
         let expected = wire::attributes::Attributes::of_caller([None, Some(&policy), None]);
-        catalog.apps.values_mut().for_each(|app| app.policy.0 = Some(Arc::new(policy.clone())));
+        catalog.apps.values_mut().for_each(|app| app.policy = Some(Arc::new(policy.clone())));
         snapshots.install(Stamp::default(), catalog.clone(), Mono::ZERO);
         let snapshot = snapshots.load();
         let principal = snapshot.principal(&KeyHash([0; 32])).unwrap();
@@ -92,9 +92,9 @@ fn base() -> Catalog {
             tenant: name.parse().unwrap(),
             name: "a".parse().unwrap(),
             limits: Limits::default(),
-            policy: base::Since::default(),
-            generation: base::Since(0),
-            personal_keys: base::Since(None),
+            policy: Default::default(),
+            generation: 0,
+            personal_keys: None,
         };
         catalog.apply(tenant(name, 1));
         catalog.apply(Change::Put(CatalogObject::App(app)));

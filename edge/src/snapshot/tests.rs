@@ -78,8 +78,8 @@ fn catalog() -> Catalog {
             weight: 1,
             priority: Priority::Interactive,
             steering: Arc::default(),
-            storage: base::Since::default(),
-            policy: base::Since::default(),
+            storage: Default::default(),
+            policy: Default::default(),
         },
     );
     let key: Name = "k1".parse().unwrap();
@@ -91,9 +91,9 @@ fn catalog() -> Catalog {
             tenant: tenant.clone(),
             name: app.clone(),
             limits,
-            policy: base::Since::default(),
-            generation: base::Since(0),
-            personal_keys: base::Since(None),
+            policy: Default::default(),
+            generation: 0,
+            personal_keys: None,
         },
     );
     catalog.keys.insert(
@@ -108,8 +108,8 @@ fn catalog() -> Catalog {
             debug: false,
             revoked: false,
             priority: Priority::Interactive,
-            policy: base::Since::default(),
-            lifecycle: base::Since::default(),
+            policy: Default::default(),
+            lifecycle: Default::default(),
         },
     );
     for (number, scope) in
@@ -127,8 +127,8 @@ fn catalog() -> Catalog {
             mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
-            credit: base::Since::default(),
-            user_limits: base::Since::default(),
+            credit: Default::default(),
+            user_limits: Default::default(),
         };
         catalog.budgets.insert(name, budget);
     }

@@ -106,7 +106,7 @@ impl TokenCache {
 pub(super) fn have_issuers_changed(old: &Catalog, new: &Catalog) -> bool {
     let settings = |issuer: &Issuer| Issuer { fetched: None, ..issuer.clone() };
     let is_same = |(old, new): (&Issuer, &Issuer)| old.keys() == new.keys() && settings(old) == settings(new);
-    old.issuers.0.diff(&new.issuers.0).any(|issuer| !issuer.old.zip(issuer.new).is_some_and(is_same))
+    old.issuers.diff(&new.issuers).any(|issuer| !issuer.old.zip(issuer.new).is_some_and(is_same))
         || old.tenants_missing_in(new).iter().any(|former| new.tenants.contains_key(&former.name))
 }
 

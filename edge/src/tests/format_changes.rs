@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use test_kit::golden::{record, verify};
 
 macro_rules! version {
-    ($name:ident { $($field:ident: $type:ty),* }) => {
+    ($name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty),* }) => {
         #[derive(Serialize, Deserialize)]
-        struct $name { $($field: $type),* }
+        struct $name { $($(#[$attribute])* $field: $type),* }
     };
 }
 
@@ -15,22 +15,22 @@ macro_rules! version {
 enum Kind {
     Chat,
     Image,
-    Audio(Only<3, Option<u8>>),
+    Audio(#[serde(with = "Only::<3>")] Option<u8>),
 }
 
 #[derive(Serialize, Deserialize)]
 enum GrownKind {
     Chat,
     Image,
-    Audio(Only<3, Option<u8>>),
-    Video(Only<4, ()>),
+    Audio(#[serde(with = "Only::<3>")] Option<u8>),
+    Video(#[serde(with = "Only::<4>")] ()),
 }
 
 #[derive(Serialize, Deserialize)]
 enum ReorderedKind {
     Image,
     Chat,
-    Audio(Only<3, Option<u8>>),
+    Audio(#[serde(with = "Only::<3>")] Option<u8>),
 }
 
 version!(Released { input: u32, output: u32, kinds: Vec<Kind> });
@@ -38,7 +38,7 @@ version!(Released { input: u32, output: u32, kinds: Vec<Kind> });
 #[test]
 fn renamed_fields_and_members_of_a_higher_level_are_allowed() {
     version!(Renamed { prompt: u32, output: u32, kinds: Vec<Kind> });
-    version!(Grown { input: u32, output: u32, kinds: Vec<GrownKind>, cached: Since<4, u32> });
+    version!(Grown { input: u32, output: u32, kinds: Vec<GrownKind>, #[serde(with = "Since::<4>")] cached: u32 });
     let golden = record::<Released>(3);
 
     assert_eq!(golden.lines().count(), 3);
@@ -51,7 +51,7 @@ fn another_order_width_or_field_of_a_frozen_level_is_refused() {
     version!(SwappedFields { output: u32, input: u32, kinds: Vec<Kind> });
     version!(SwappedVariants { input: u32, output: u32, kinds: Vec<ReorderedKind> });
     version!(Narrowed { input: u16, output: u32, kinds: Vec<Kind> });
-    version!(Grown { input: u32, output: u32, kinds: Vec<Kind>, cached: Since<3, u32> });
+    version!(Grown { input: u32, output: u32, kinds: Vec<Kind>, #[serde(with = "Since::<3>")] cached: u32 });
     let golden = record::<Released>(3);
 
     assert!(verify::<SwappedFields>(3, &golden).unwrap_err().contains("has moved"));

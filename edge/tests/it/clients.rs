@@ -53,7 +53,7 @@ impl Authority {
 }
 
 fn policy(catalog: &mut Catalog) -> &mut TenantPolicy {
-    Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0)
+    Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy)
 }
 
 /// Adds the key `billing`, which takes the certificates of that name from `authority`.
@@ -184,8 +184,8 @@ async fn each_of_the_three_allow_lists_binds_and_a_forged_header_does_not_help()
     }
     let elsewhere = Some(Arc::new(allowing("192.0.2.0/24")));
     let [mut by_app, mut by_key, mut by_tenant] = [open.clone(), open.clone(), open];
-    by_app.apps.values_mut().for_each(|app| app.policy.0.clone_from(&elsewhere));
-    by_key.keys.values_mut().for_each(|key| key.policy.0.clone_from(&elsewhere));
+    by_app.apps.values_mut().for_each(|app| app.policy.clone_from(&elsewhere));
+    by_key.keys.values_mut().for_each(|key| key.policy.clone_from(&elsewhere));
     policy(&mut by_tenant).caller = allowing("192.0.2.0/24");
     for (revision, catalog) in (2..).zip([by_app, by_key, by_tenant]) {
         world.install(revision, catalog).await;

@@ -96,8 +96,7 @@ async fn the_provider_is_told_of_the_responses_of_a_tenant_that_opts_out() {
     let stage = at_provider().await;
     create(&stage, "resp_1", true).await;
     let mut catalog = stage.here.edge.snapshots.load().catalog().clone();
-    std::sync::Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().storage.0).discards_responses =
-        true;
+    std::sync::Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().storage).discards_responses = true;
     stage.here.install(3, catalog).await;
     stage.here.edge.permit_erasure("acme".parse().unwrap()).await;
     let (sent, _body) = stage.next_request().await.answer(JSON);

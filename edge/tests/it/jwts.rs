@@ -22,7 +22,7 @@ async fn start() -> TwoEdgeSetup {
          issuers: [{{name: corp, url: idp, jwks: '{jwks}', algorithms: [EdDSA], audiences: [gateway], \
          clients: [{{name: all, tenant: acme, app: web, user_claim: sub, models: [m]}}]}}]"
     ));
-    let issuer = with_issuer.object(&ObjectId::Issuer(base::Only("corp".parse().unwrap()))).unwrap();
+    let issuer = with_issuer.object(&ObjectId::Issuer("corp".parse().unwrap())).unwrap();
     for edge in [&setup.here, &setup.there] {
         let mut catalog = edge.edge.snapshots.load().catalog().clone();
         catalog.apply(wire::catalog::Change::Put(issuer.clone()));

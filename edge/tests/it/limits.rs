@@ -91,7 +91,7 @@ async fn a_models_queue_settings_bound_the_wait_for_its_limit_and_for_its_replic
                 } else {
                     &mut model.limits.concurrency
                 } = Some(1);
-                let queue = &mut std::sync::Arc::make_mut(&mut model.policy.0).queue;
+                let queue = &mut std::sync::Arc::make_mut(&mut model.policy).queue;
                 (queue.depth, queue.timeout_ms) = (Some(depth), Some(20));
             });
             let world = starting.await;
@@ -278,12 +278,8 @@ async fn a_model_over_its_limit_is_passed_over_while_its_route_has_others() {
         tiny.limits = Limits { requests_per_min: Some(1), ..Limits::default() };
         let models = vec![tiny.name.clone(), other.name.clone()];
         catalog.models.insert(other.name.clone(), other);
-        let both = ModelGroup {
-            name: "both".parse().unwrap(),
-            models,
-            scoring: None,
-            policy: base::Since::default(),
-        };
+        let both =
+            ModelGroup { name: "both".parse().unwrap(), models, scoring: None, policy: Default::default() };
         catalog.groups.insert(both.name.clone(), both);
     })
     .await;

@@ -87,7 +87,7 @@ fn add_server(catalog: &mut Catalog, name: &str, server: &MockMcpServer) {
         approval: McpApproval::Any,
         ..McpServer::default()
     };
-    Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0).caller.mcp = Some(tools(&["*/*"]));
+    Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy).caller.mcp = Some(tools(&["*/*"]));
 }
 
 fn add_replica(catalog: &mut Catalog, name: &str, server: &MockMcpServer, region: &str) {
@@ -99,7 +99,7 @@ fn add_replica(catalog: &mut Catalog, name: &str, server: &MockMcpServer, region
 
 fn settings<'a>(catalog: &'a mut Catalog, server: &str) -> &'a mut McpServer {
     Arc::make_mut(
-        Arc::make_mut(&mut catalog.models.get_mut(server).unwrap().policy.0).mcp.get_or_insert_default(),
+        Arc::make_mut(&mut catalog.models.get_mut(server).unwrap().policy).mcp.get_or_insert_default(),
     )
 }
 

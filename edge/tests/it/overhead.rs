@@ -204,7 +204,7 @@ fn at_provider(catalog: &mut Catalog, url: &str) {
     let model = catalog.models.get_mut("p/*").unwrap();
     let facts = ModelFacts { price: model.price.take().unwrap(), is_current: true, ..ModelFacts::default() };
     let stored = StoredFacts { models: [("tiny".to_owned(), facts)].into(), ..StoredFacts::default() };
-    Arc::make_mut(&mut model.policy.0).registry.catalogue.0.stored = Some(Arc::new(stored));
+    Arc::make_mut(&mut model.policy).registry.catalogue.stored = Some(Arc::new(stored));
 }
 
 fn request_cost(prompt_bytes: usize, over: Transport, place_model: fn(&mut Catalog, &str)) -> Cost {

@@ -42,7 +42,7 @@ async fn a_forbidden_or_malformed_override_is_refused_before_the_model_is_called
 
     // The app's list narrows the key's, and a pin stays within the residency.
     let mut catalog = world.edge.snapshots.load().catalog().clone();
-    catalog.apps.values_mut().for_each(|app| app.policy.0 = Some(policy(&[Override::Region])));
+    catalog.apps.values_mut().for_each(|app| app.policy = Some(policy(&[Override::Region])));
     let residency = ["here".parse().unwrap()].into_iter().collect();
     catalog.tenants.get_mut("acme").unwrap().steering =
         Arc::new(TenantSteering { residency, ..TenantSteering::default() });
@@ -169,7 +169,7 @@ fn policy(overrides: &[Override]) -> Arc<CallerPolicy> {
 
 /// Allows every override to the default key.
 fn allowing(mut catalog: Catalog) -> Catalog {
-    catalog.keys.get_mut("k1").unwrap().policy.0 = Some(policy(&Override::ALL));
+    catalog.keys.get_mut("k1").unwrap().policy = Some(policy(&Override::ALL));
     catalog
 }
 

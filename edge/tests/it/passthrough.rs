@@ -83,9 +83,9 @@ fn a_route_belongs_to_one_tenant_unless_it_is_shared() {
         ROUTE.replace("key: b,", "")
     ));
     for (tenants, is_shared, problems) in [("", false, 1), ("acme other", false, 1), ("", true, 0)] {
-        let policy = Arc::make_mut(&mut catalog.models.get_mut("m").unwrap().policy.0);
+        let policy = Arc::make_mut(&mut catalog.models.get_mut("m").unwrap().policy);
         policy.audience.0 = tenants.split_whitespace().map(|name| name.parse().unwrap()).collect();
-        Arc::make_mut(policy.passthrough.0.as_mut().unwrap()).is_shared = is_shared;
+        Arc::make_mut(policy.passthrough.as_mut().unwrap()).is_shared = is_shared;
         assert_eq!(central_core::catalog::check(&catalog).len(), problems, "{tenants:?}");
     }
 }

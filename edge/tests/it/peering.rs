@@ -227,8 +227,7 @@ fn catalog(there: &MockServer, here: &MockServer) -> Catalog {
         catalog.models.insert(model.name.clone(), model);
     }
     let models = vec!["remote".parse().unwrap(), "near".parse().unwrap()];
-    let any =
-        ModelGroup { name: "any".parse().unwrap(), models, scoring: None, policy: base::Since::default() };
+    let any = ModelGroup { name: "any".parse().unwrap(), models, scoring: None, policy: Default::default() };
     catalog.groups.insert(any.name.clone(), any);
     catalog
 }

@@ -96,7 +96,7 @@ async fn a_tenants_list_hides_other_names_and_no_rule_leads_beyond_it() {
     let owner = world.caller().with_key("sk-other");
     assert_eq!(send(&owner, CHAT, "tiny").await.status, 200);
     let mut catalog = world.edge.snapshots.load().catalog().clone();
-    Arc::make_mut(&mut catalog.tenants.get_mut("other").unwrap().policy.0).models =
+    Arc::make_mut(&mut catalog.tenants.get_mut("other").unwrap().policy).models =
         vec!["ruled".parse().unwrap()];
     world.install(2, catalog).await;
     assert_eq!(names(&owner).await, "ruled");

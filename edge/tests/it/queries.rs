@@ -71,26 +71,26 @@ impl QueryClient {
     }
 
     pub(super) async fn explain(&self, query: RouteQuery) -> RouteReply {
-        reply(&mut self.send("central/here", StreamPurpose::RouteQuery(Only(())), &query).await).await
+        reply(&mut self.send("central/here", StreamPurpose::RouteQuery(()), &query).await).await
     }
 
     pub(super) async fn verify(&self, request: &VerificationRequest) -> VerificationReply {
-        reply(&mut self.send("central/here", StreamPurpose::Verification(Only(())), request).await).await
+        reply(&mut self.send("central/here", StreamPurpose::Verification(()), request).await).await
     }
 
     /// Queries the cache, the content log or the MCP servers as a central node of the region `reader`.
     pub(super) async fn query<T: DeserializeOwned>(&self, reader: &str, query: &EdgeQuery) -> T {
-        self.exchange_json(reader, StreamPurpose::EdgeQuery(Only(())), query).await
+        self.exchange_json(reader, StreamPurpose::EdgeQuery(()), query).await
     }
 
     /// Queries the recent requests as a central node of the region `reader`.
     pub(super) async fn recent<T: DeserializeOwned>(&self, reader: &str, query: &RecentQuery) -> T {
-        self.exchange_json(reader, StreamPurpose::Requests(Only(())), query).await
+        self.exchange_json(reader, StreamPurpose::Requests(()), query).await
     }
 
     /// Queries the response store as another edge.
     pub(super) async fn stored(&self, request: &StoreRequest) -> StoreReply {
-        let mut receiver = self.send("edge/here", StreamPurpose::Responses(Only(())), request).await;
+        let mut receiver = self.send("edge/here", StreamPurpose::Responses(()), request).await;
         let mut encoded = Vec::new();
         while let Some(frame) = receiver.recv().await.unwrap() {
             encoded.extend(frame.payload);

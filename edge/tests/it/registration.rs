@@ -25,11 +25,11 @@ async fn start() -> (MockServer, TestEdge) {
         };
         let model = catalog.models.get_mut("tiny").unwrap();
         let tokens = vec![token("loopback", "127.0.0.1/32"), token("elsewhere", "127.0.0.2/32")];
-        Arc::make_mut(&mut model.policy.0).registration =
+        Arc::make_mut(&mut model.policy).registration =
             Some(RegistrationPolicy { tokens, ..RegistrationPolicy::default() });
         Arc::make_mut(&mut model.serving).probe = true;
         model.replicas[0].name = "known".parse().unwrap();
-        Arc::make_mut(&mut model.replicas[0].policy.0).registration = Some(ReplicaRegistration {
+        Arc::make_mut(&mut model.replicas[0].policy).registration = Some(ReplicaRegistration {
             id: 0xab,
             token: "loopback".parse().unwrap(),
             version: String::new(),
@@ -109,7 +109,7 @@ async fn no_connection_goes_to_an_address_outside_the_token_of_a_registered_name
     let mut model = world.edge.snapshots.load().catalog().models["tiny"].clone();
     model.replicas[0].url = server.url.replace("127.0.0.1", "localhost");
     for (token, connects) in [("loopback", true), ("elsewhere", false)] {
-        let record = Arc::make_mut(&mut model.replicas[0].policy.0).registration.as_mut();
+        let record = Arc::make_mut(&mut model.replicas[0].policy).registration.as_mut();
         record.unwrap().token = token.parse().unwrap();
         let upstream = egress::replica_upstream(&model, &model.replicas[0], None).unwrap();
         assert_eq!(world.edge.egress.verify(upstream).await.is_ok(), connects, "{token}");

@@ -153,7 +153,7 @@ async fn made_up_names_under_a_wildcard_affect_no_other_call_and_no_table() {
 
     let receipts = world.receipts(13).await;
     let names = |nth: usize| {
-        [&receipts[nth].model, &receipts[nth].requested_model.0].map(|name| name.as_ref().unwrap().as_str())
+        [&receipts[nth].model, &receipts[nth].requested_model].map(|name| name.as_ref().unwrap().as_str())
     };
     assert_eq!((names(0), names(12)), (["own/*"; 2], ["own/org/m:8b"; 2]));
     let page = caller.over(Transport::Plain1, caller.get("/metrics")).await.text();
@@ -195,7 +195,7 @@ async fn a_wildcard_serves_and_lists_the_models_of_its_stored_facts_by_their_sho
         let facts =
             ModelFacts { price: model.price.take().unwrap(), is_current: true, ..ModelFacts::default() };
         let stored = StoredFacts { models: [("known".to_owned(), facts)].into(), ..StoredFacts::default() };
-        Arc::make_mut(&mut model.policy.0).registry.catalogue.0.stored = Some(Arc::new(stored));
+        Arc::make_mut(&mut model.policy).registry.catalogue.stored = Some(Arc::new(stored));
         catalog.budgets.insert(budget.name.clone(), budget.clone());
         catalog.models.insert(model.name.clone(), model);
     })

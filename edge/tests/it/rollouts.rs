@@ -63,8 +63,7 @@ impl Setup {
             checks: CheckSettings::default(),
         };
         adjust(&mut rollout, &mut catalog);
-        Arc::make_mut(&mut catalog.models.get_mut("old").unwrap().policy.0).rollouts =
-            vec![Arc::new(rollout)];
+        Arc::make_mut(&mut catalog.models.get_mut("old").unwrap().policy).rollouts = vec![Arc::new(rollout)];
         Self { world: TestEdge::start(&old.url, |_, given| *given = catalog).await, old, new, _down: down }
     }
 
@@ -112,7 +111,7 @@ async fn users_keep_their_arm_and_records_name_it() {
 #[tokio::test]
 async fn another_tenants_private_canary_is_never_tried() {
     let setup = Setup::start(|_, catalog| {
-        let canary = Arc::make_mut(&mut catalog.models.get_mut("new").unwrap().policy.0);
+        let canary = Arc::make_mut(&mut catalog.models.get_mut("new").unwrap().policy);
         canary.audience.0.insert("other".parse().unwrap());
     })
     .await;
@@ -200,7 +199,7 @@ async fn the_hold_covers_the_dearer_canary_and_the_receipt_names_the_arm() {
     let receipt = setup.world.receipts(1).await.remove(0);
     assert_eq!(receipt.cost.0, (receipt.usage.input.0 + receipt.usage.output.0) * 10_000);
     assert_eq!((receipt.charges[0].amount.0, receipt.charges[0].overrun.0), (receipt.cost.0, 0));
-    assert_eq!(receipt.routing.0.rollout.map(|of| of.arm), Some(Arm::Canary));
+    assert_eq!(receipt.routing.rollout.map(|of| of.arm), Some(Arm::Canary));
 }
 
 #[tokio::test]
@@ -221,7 +220,7 @@ async fn a_budget_that_covers_only_the_baseline_is_served_by_it() {
 async fn a_clients_own_timeouts_neither_abort_a_rollout_nor_eject_its_canary() {
     let setup = Setup::start(|_, catalog| {
         let overrides = Some(Override::ALL.into_iter().collect());
-        catalog.keys.get_mut("k1").unwrap().policy.0 =
+        catalog.keys.get_mut("k1").unwrap().policy =
             Some(Arc::new(CallerPolicy { overrides, ..CallerPolicy::default() }));
     })
     .await;
@@ -325,7 +324,7 @@ async fn a_canary_must_have_the_quality_that_a_rule_requires() {
     for (quality, expected) in [(79, [1, 0]), (80, [0, 1])] {
         let setup = Setup::start_with(yaml, |_, catalog| {
             for (name, quality) in [("old", 90), ("new", quality)] {
-                Arc::make_mut(&mut catalog.models.get_mut(name).unwrap().policy.0).registry.quality =
+                Arc::make_mut(&mut catalog.models.get_mut(name).unwrap().policy).registry.quality =
                     Some(quality);
             }
         })

@@ -306,7 +306,7 @@ async fn min_quality_keeps_a_request_from_an_unrated_canary() {
             is_promoted: false,
             checks: CheckSettings::default(),
         };
-        let policy = std::sync::Arc::make_mut(&mut catalog.models.get_mut("cheap").unwrap().policy.0);
+        let policy = std::sync::Arc::make_mut(&mut catalog.models.get_mut("cheap").unwrap().policy);
         policy.rollouts = vec![rollout.into()];
     })
     .await;
@@ -410,7 +410,7 @@ async fn an_edge_that_cannot_compile_a_rule_skips_it_only_if_that_is_allowed() {
     ] {
         let rules = format!("rules: [{{name: newer, {action}}}, {{name: next, targets: [good]}}]");
         let setup = Setup::start(&rules, |catalog| {
-            let policy = std::sync::Arc::make_mut(&mut catalog.routes.get_mut("r").unwrap().policy.0);
+            let policy = std::sync::Arc::make_mut(&mut catalog.routes.get_mut("r").unwrap().policy);
             policy.rules.rules[0].when = Some("request.future()".to_owned());
         })
         .await;

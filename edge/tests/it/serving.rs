@@ -123,7 +123,7 @@ async fn another_target_answers_at_once_when_one_fails_before_its_first_byte() {
             name: "any".parse().unwrap(),
             models: vec!["tiny".parse().unwrap(), "spare".parse().unwrap()],
             scoring: None,
-            policy: base::Since::default(),
+            policy: Default::default(),
         };
         catalog.groups.insert(group.name.clone(), group);
     })

@@ -32,7 +32,7 @@ async fn start(region: &str, limit: u64, act: Behaviour) -> (TestEdge, MockServe
             primary.url, shadow.url
         ));
         let mut tenant = all.tenants.get("acme").unwrap().clone();
-        Arc::make_mut(&mut tenant.policy.0).allows_shadow = true;
+        Arc::make_mut(&mut tenant.policy).allows_shadow = true;
         Arc::make_mut(&mut tenant.steering).residency = serde_json::from_value::<Residency>(json!(["here"])).unwrap();
         all.tenants.insert(tenant.name.clone(), tenant);
         all.budgets.insert(budget.name.clone(), budget.clone());
@@ -67,7 +67,7 @@ async fn a_copy_is_paid_by_its_budget_and_compared_and_nothing_waits_for_it() {
         (copy.kind, copy.tenant.as_str(), copy.charges[0].amount),
         (ReceiptKind::Shadow, "_mesh", Amount(37))
     );
-    assert_eq!(copy.requested_model.0, "m".parse().ok());
+    assert_eq!(copy.requested_model, "m".parse().ok());
     assert_eq!(shadow.requests()[0]["model"], "new");
     assert_eq!(world.records(3).await[2]["shadow_of"], receipts[0].request.to_string());
     shows(&world, r#"portolan_shadow_tokens_total{primary="m",shadow="new",side="shadow",kind="output"} 3"#)
@@ -118,7 +118,7 @@ async fn a_call_that_a_rule_confines_to_tagged_replicas_is_not_copied() {
     route.targets[0].model = "m".parse().unwrap();
     all.routes.insert(route.name.clone(), route);
     let replica = &mut all.models.get_mut("m").unwrap().replicas[0];
-    Arc::make_mut(&mut replica.policy.0).tags.insert("pool".to_owned(), "a".to_owned());
+    Arc::make_mut(&mut replica.policy).tags.insert("pool".to_owned(), "a".to_owned());
     world.install(2, all).await;
     let body = CHAT.replace(r#""m""#, r#""r""#);
     until(async || (world.caller().chat(body.clone()).await.status == 200).then_some(())).await;
@@ -130,7 +130,7 @@ async fn a_call_that_a_rule_confines_to_tagged_replicas_is_not_copied() {
 async fn another_tenants_private_model_gets_no_copy() {
     let (world, shadow, _central) = start("here", 1_000_000, Behaviour::Complete).await;
     let mut private = world.edge.snapshots.load().catalog().clone();
-    Arc::make_mut(&mut private.models.get_mut("new").unwrap().policy.0)
+    Arc::make_mut(&mut private.models.get_mut("new").unwrap().policy)
         .audience
         .0
         .insert("other".parse().unwrap());

@@ -135,7 +135,7 @@ async fn world(server: &MockServer, limit: u64, when_short: WhenShort) -> (TestE
     let budget = Budget {
         window: Window::Total,
         limit: Amount(limit),
-        credit: Since(CreditPolicy { when_short, standing_ms: None }),
+        credit: CreditPolicy { when_short, standing_ms: None },
         ..fixtures::budget("all", Unit::NanoUsd)
     };
     let world = TestEdge::start(&server.url, |_, catalog| {

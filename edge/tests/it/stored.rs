@@ -155,7 +155,7 @@ async fn a_batch_runs_under_an_allow_list_although_no_client_is_connected() {
     let stage = TwoEdgeSetup::start(&format!("{PRICE}, output_cap: 9")).await;
     for world in [&stage.here, &stage.there] {
         let mut catalog = world.edge.snapshots.load().catalog().clone();
-        let policy = Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0);
+        let policy = Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy);
         policy.caller.allowed_ips = vec!["127.0.0.1".parse().unwrap()];
         world.install(2, catalog).await;
     }

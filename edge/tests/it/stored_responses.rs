@@ -519,7 +519,7 @@ async fn an_app_cannot_read_the_responses_of_an_earlier_app_of_its_name() {
     let mut catalog = mesh.catalog("");
     let earlier = respond(&edge.caller(), json!({"input": "one"})).await.json();
     let id: (base::TenantName, base::Name) = ("acme".parse().unwrap(), "web".parse().unwrap());
-    catalog.apps.get_mut(&id).unwrap().generation.0 = 7;
+    catalog.apps.get_mut(&id).unwrap().generation = 7;
     edge.install(2, catalog).await;
     let own = respond(&edge.caller(), json!({"input": "one"})).await.json();
     for (response, status) in [(earlier, 404), (own, 200)] {

@@ -282,7 +282,7 @@ routes: [{{name: all, targets: [hosted, second, third]}}]",
         servers.each_ref().map(FaultyServer::requests)
     };
     assert_eq!(call("all").await, [1, 0, 0]);
-    let policy = Arc::make_mut(&mut catalog.providers.get_mut("p").unwrap().policy.0);
+    let policy = Arc::make_mut(&mut catalog.providers.get_mut("p").unwrap().policy);
     policy.status_feed.as_mut().unwrap().outage = Some("major_outage".to_owned());
     world.install(2, catalog.clone()).await;
     world.edge.pools_installed().await;

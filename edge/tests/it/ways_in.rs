@@ -228,7 +228,7 @@ async fn model_lists_give_the_largest_limits_of_a_name_in_each_api() {
             targets,
             stale_if_error_s: None,
             last_resort: None,
-            policy: base::Since::default(),
+            policy: Default::default(),
         };
         catalog.routes.insert(route.name.clone(), route);
     })

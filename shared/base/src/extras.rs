@@ -1,6 +1,6 @@
 //! The parts of a request that cost more than one pass over its tokens at the standard rates.
 
-use crate::{OfferedTools, PriceVersion, ServiceTier, Since, Tokens, Usage};
+use crate::{OfferedTools, PriceVersion, ServiceTier, Tokens, Usage};
 
 /// The chargeable extras of one request at one model. The default is none, and changes neither a hold nor a charge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,27 +80,27 @@ impl ChargeableExtras {
     /// The usages whose [`PriceVersion::upper_bound`]s cover a request of at most these `tokens`.
     pub fn worst_cases(&self, tokens: Usage) -> impl Iterator<Item = Usage> {
         let max_usage = Usage {
-            cache_write_1h: Since(if self.long_cache { tokens.input } else { Tokens(0) }),
-            web_searches: Since(self.web_searches.saturating_add(self.unlimited_searches)),
-            tool_uses: Since(self.tools.worst_case()),
-            service_tier: Since(self.service_tier),
-            regional: Since(Some(self.regional || self.implicit_region)),
+            cache_write_1h: if self.long_cache { tokens.input } else { Tokens(0) },
+            web_searches: self.web_searches.saturating_add(self.unlimited_searches),
+            tool_uses: self.tools.worst_case(),
+            service_tier: self.service_tier,
+            regional: Some(self.regional || self.implicit_region),
             ..tokens
         };
-        let implicit = self.implicit_tier.map(|tier| Usage { service_tier: Since(Some(tier)), ..max_usage });
+        let implicit = self.implicit_tier.map(|tier| Usage { service_tier: Some(tier), ..max_usage });
         std::iter::once(max_usage).chain(implicit)
     }
 
     /// Completes a reported or estimated usage from the request, where the response omits a value.
     #[must_use]
     pub fn complete(&self, mut usage: Usage) -> Usage {
-        usage.service_tier.0 = usage.service_tier.0.or(self.service_tier);
-        usage.regional.0 = usage.regional.0.unwrap_or(self.regional).then_some(true);
-        usage.tool_uses.0 = self.tools.charged(usage.tool_uses.0);
+        usage.service_tier = usage.service_tier.or(self.service_tier);
+        usage.regional = usage.regional.unwrap_or(self.regional).then_some(true);
+        usage.tool_uses = self.tools.charged(usage.tool_uses);
         if self.unreported {
-            usage.web_searches.0 = usage.web_searches.0.max(self.web_searches);
-            if self.long_cache && usage.cache_write_1h.0 == Tokens(0) {
-                usage.cache_write_1h.0 = usage.cache_write;
+            usage.web_searches = usage.web_searches.max(self.web_searches);
+            if self.long_cache && usage.cache_write_1h == Tokens(0) {
+                usage.cache_write_1h = usage.cache_write;
             }
         }
         usage

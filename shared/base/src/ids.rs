@@ -46,7 +46,7 @@ macro_rules! name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 // The first release cannot read a pattern.
                 $(if self.0.ends_with($wildcard) {
-                    return crate::Only::<2, _>(self.as_str()).serialize(serializer);
+                    return crate::Only::<2>::serialize(self.as_str(), serializer);
                 })?
                 serializer.serialize_str(&self.0)
             }

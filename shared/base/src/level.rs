@@ -2,10 +2,9 @@
 //!
 //! Stored data and mesh messages are positional, so a reader needs the payload's level to know which fields it has.
 //! serde passes no context, so the codec keeps that level in a thread-local for the duration of one call. Outside such
-//! a call, and for human-readable formats, the wrappers are transparent.
+//! a call, and for human-readable formats, the fields are plain.
 
 use std::cell::Cell;
-use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
@@ -18,13 +17,15 @@ pub const MIN_LEVEL: u16 = 4;
 /// The newest level that this build supports.
 pub const NEWEST_LEVEL: u16 = 5;
 
-/// A field added at level `L`. It takes no bytes in a payload below that level, and reads as `T::default()` there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Since<const L: u16, T>(pub T);
+/// `#[serde(with = "Since::<L>")]` marks a field added at level `L`. It takes no bytes in a payload below that level, and
+/// reads as its type's default there.
+#[derive(Debug)]
+pub struct Since<const L: u16>;
 
-/// The content of an enum variant added at level `L`. A payload below that level cannot hold it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Only<const L: u16, T>(pub T);
+/// `#[serde(with = "Only::<L>")]` marks the content of an enum variant added at level `L`. A payload below that level cannot
+/// hold it.
+#[derive(Debug)]
+pub struct Only<const L: u16>;
 
 /// The levels of one encoding or decoding pass.
 #[derive(Clone, Copy, Debug)]
@@ -69,38 +70,44 @@ fn require<E: ser::Error>(pass: CodecPass, level: u16) -> E {
     E::custom("the value requires a higher format level")
 }
 
-impl<const L: u16, T: Serialize + Default + PartialEq> Serialize for Since<L, T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+impl<const L: u16> Since<L> {
+    pub fn serialize<T: Serialize + Default + PartialEq, S: Serializer>(
+        value: &T,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         match pass_below(L, serializer.is_human_readable()) {
-            None => self.0.serialize(serializer),
-            Some(pass) if L <= pass.ceiling && self.0 != T::default() => Err(require(pass, L)),
+            None => value.serialize(serializer),
+            Some(pass) if L <= pass.ceiling && *value != T::default() => Err(require(pass, L)),
             Some(_pass) => serializer.serialize_unit(),
         }
     }
-}
 
-impl<'de, const L: u16, T: Deserialize<'de> + Default> Deserialize<'de> for Since<L, T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+    pub fn deserialize<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
         match pass_below(L, deserializer.is_human_readable()) {
-            None => T::deserialize(deserializer).map(Self),
-            Some(_pass) => Ok(Self(T::default())),
+            None => T::deserialize(deserializer),
+            Some(_pass) => Ok(T::default()),
         }
     }
 }
 
-impl<const L: u16, T: Serialize> Serialize for Only<L, T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+impl<const L: u16> Only<L> {
+    pub fn serialize<T: Serialize + ?Sized, S: Serializer>(
+        value: &T,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         match pass_below(L, serializer.is_human_readable()) {
-            None => self.0.serialize(serializer),
+            None => value.serialize(serializer),
             Some(pass) => Err(require(pass, L)),
         }
     }
-}
 
-impl<'de, const L: u16, T: Deserialize<'de>> Deserialize<'de> for Only<L, T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+    pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
         match pass_below(L, deserializer.is_human_readable()) {
-            None => T::deserialize(deserializer).map(Self),
+            None => T::deserialize(deserializer),
             Some(pass) => {
                 Err(de::Error::custom(format_args!("a level {L} variant in a level {} payload", pass.level)))
             }
@@ -108,29 +115,9 @@ impl<'de, const L: u16, T: Deserialize<'de>> Deserialize<'de> for Only<L, T> {
     }
 }
 
-macro_rules! transparent {
-    ($wrapper:ident) => {
-        impl<const L: u16, T> Deref for $wrapper<L, T> {
-            type Target = T;
-
-            fn deref(&self) -> &T {
-                &self.0
-            }
-        }
-
-        impl<const L: u16, T> DerefMut for $wrapper<L, T> {
-            fn deref_mut(&mut self) -> &mut T {
-                &mut self.0
-            }
-        }
-
-        impl<const L: u16, T> From<T> for $wrapper<L, T> {
-            fn from(value: T) -> Self {
-                Self(value)
-            }
-        }
-    };
+/// The content of a variant that has none of its own.
+impl<const L: u16> Serialize for Only<L> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(&(), serializer)
+    }
 }
-
-transparent!(Since);
-transparent!(Only);

@@ -38,17 +38,17 @@ pub struct Rates {
     /// Nano-dollars per call, whatever its size.
     pub call: NanoUsd,
     /// Nano-dollars per million input tokens cached for one hour; `None`: twice `input`.
-    #[serde(default)]
-    pub cache_write_1h: Since<2, Option<NanoUsd>>,
+    #[serde(default, with = "Since::<2>")]
+    pub cache_write_1h: Option<NanoUsd>,
     /// Nano-dollars per million output tokens of generated images; `None`: as `output`.
-    #[serde(default)]
-    pub image_output: Since<2, Option<NanoUsd>>,
+    #[serde(default, with = "Since::<2>")]
+    pub image_output: Option<NanoUsd>,
     /// Nano-dollars per web search that the provider runs; `None`: searches have no price.
-    #[serde(default)]
-    pub web_search: Since<2, Option<NanoUsd>>,
+    #[serde(default, with = "Since::<2>")]
+    pub web_search: Option<NanoUsd>,
     /// Nano-dollars per million tokens; `None`: as `input`, or as `cached_input` if they are cached.
-    #[serde(default)]
-    pub media: Since<4, MediaInput<Option<NanoUsd>>>,
+    #[serde(default, with = "Since::<4>")]
+    pub media: MediaInput<Option<NanoUsd>>,
 }
 
 /// Rates that apply to the whole call when its input is long.
@@ -79,14 +79,14 @@ pub struct PriceVersion {
     /// Rates of calls with long inputs. The highest tier that a call reaches applies to the whole call.
     pub tiers: Vec<LongInputTier>,
     /// Rates of other service tiers, in the order of [`ServiceTier`]. A tier that is not listed costs as the standard one.
-    #[serde(default)]
-    pub service_tiers: Since<2, Vec<ServicePrice>>,
+    #[serde(default, with = "Since::<2>")]
+    pub service_tiers: Vec<ServicePrice>,
     /// The prices that are the same in every tier.
-    #[serde(default)]
-    pub extras: Since<3, ExtraPrices>,
+    #[serde(default, with = "Since::<3>")]
+    pub extras: ExtraPrices,
     /// The only hours in which it applies; empty for all.
-    #[serde(default)]
-    pub hours: Since<4, Vec<PriceHours>>,
+    #[serde(default, with = "Since::<4>")]
+    pub hours: Vec<PriceHours>,
 }
 
 /// The fees of hosted tools, and the choice between the rates and the provider's own figure.
@@ -119,11 +119,11 @@ impl Rates {
     /// as the first of them, in the order of the fields of [`Usage`].
     #[must_use]
     pub fn cost(&self, usage: &Usage) -> NanoUsd {
-        if usage.regional.0 == Some(true) {
-            return self.scaled(REGIONAL_PER_MILLE).cost(&Usage { regional: Since(None), ..*usage });
+        if usage.regional == Some(true) {
+            return self.scaled(REGIONAL_PER_MILLE).cost(&Usage { regional: None, ..*usage });
         }
-        let for_an_hour = usage.cache_write_1h.0.min(usage.cache_write);
-        let media = usage.media.0.map(|count| Tokens(count.into()));
+        let for_an_hour = usage.cache_write_1h.min(usage.cache_write);
+        let media = usage.media.map(|count| Tokens(count.into()));
         let cached_audio = media.cached_audio.min(usage.cached_input);
         let cached_image = media.cached_image.min(Tokens(usage.cached_input.0 - cached_audio.0));
         let input = split(
@@ -146,7 +146,7 @@ impl Rates {
             [
                 (usage.reasoning, self.reasoning),
                 (usage.audio_output, self.audio_output),
-                (usage.image_output.0, self.image_output.0),
+                (usage.image_output, self.image_output),
             ],
         );
         let busy = times(usage.busy_ms.into(), self.second).saturating_mul(1_000);
@@ -154,14 +154,14 @@ impl Rates {
         let total = by_the_million
             .div_ceil(MILLION)
             .saturating_add(times(usage.images.into(), self.image))
-            .saturating_add(times(usage.web_searches.0.into(), self.web_search.0.unwrap_or_default()))
+            .saturating_add(times(usage.web_searches.into(), self.web_search.unwrap_or_default()))
             .saturating_add(self.call.0.into());
         NanoUsd(u64::try_from(total).unwrap_or(u64::MAX))
     }
 
     /// The rate of cache writes that last one hour.
     fn hour_rate(&self) -> NanoUsd {
-        self.cache_write_1h.0.unwrap_or_else(|| NanoUsd(self.input.0.saturating_mul(2)))
+        self.cache_write_1h.unwrap_or_else(|| NanoUsd(self.input.0.saturating_mul(2)))
     }
 
     /// These rates with every token rate multiplied by `per_mille` thousandths, rounded up. Other rates are unchanged.
@@ -183,9 +183,9 @@ impl Rates {
             output: output(self.output),
             reasoning: self.reasoning.map(output),
             audio_output: self.audio_output.map(output),
-            cache_write_1h: Since(self.cache_write_1h.0.map(input)),
-            image_output: Since(self.image_output.0.map(output)),
-            media: Since(self.media.0.map(|rate| rate.map(input))),
+            cache_write_1h: self.cache_write_1h.map(input),
+            image_output: self.image_output.map(output),
+            media: self.media.map(|rate| rate.map(input)),
             ..*self
         }
     }
@@ -198,16 +198,16 @@ impl Rates {
         };
         let hour = with_hour.then(|| self.hour_rate());
         let input = highest(self.input, &[self.cached_input, self.cache_write, self.audio_input, hour]);
-        let input = highest(input, &self.media.0.named().map(|(_name, rate)| rate));
+        let input = highest(input, &self.media.named().map(|(_name, rate)| rate));
         Self {
             input,
-            media: Since::default(),
-            cache_write_1h: Since(Some(input)),
-            image_output: Since(None),
+            media: Default::default(),
+            cache_write_1h: Some(input),
+            image_output: None,
             cached_input: None,
             cache_write: None,
             audio_input: None,
-            output: highest(self.output, &[self.reasoning, self.audio_output, self.image_output.0]),
+            output: highest(self.output, &[self.reasoning, self.audio_output, self.image_output]),
             reasoning: None,
             audio_output: None,
             ..*self
@@ -234,8 +234,8 @@ impl ExtraPrices {
     /// The sum of the fees of `usage`, saturating.
     #[must_use]
     pub fn fees(&self, usage: &Usage) -> NanoUsd {
-        let mut uses = usage.tool_uses.0;
-        uses.set(HostedTool::GroundedPrompt, usage.web_searches.0.min(1).into());
+        let mut uses = usage.tool_uses;
+        uses.set(HostedTool::GroundedPrompt, usage.web_searches.min(1).into());
         let fees =
             uses.used().map(|(tool, uses)| self.fee(tool).map_or(0, |fee| fee.0.saturating_mul(uses.into())));
         NanoUsd(fees.fold(0, u64::saturating_add))
@@ -253,7 +253,7 @@ impl PriceVersion {
     /// The cost that the provider reported, if this price charges it.
     #[must_use]
     pub fn reported_cost(&self, usage: &Usage) -> Option<NanoUsd> {
-        usage.reported_cost.0.filter(|_cost| self.extras.reported_cost == Some(true))
+        usage.reported_cost.filter(|_cost| self.extras.reported_cost == Some(true))
     }
 
     /// Whether web searches have a price, by the query or by the response.
@@ -263,7 +263,7 @@ impl PriceVersion {
     }
 
     fn cost_at_rates(&self, usage: &Usage) -> NanoUsd {
-        let (rates, tiers) = self.rates_of(usage.service_tier.0);
+        let (rates, tiers) = self.rates_of(usage.service_tier);
         let reached = tiers.iter().filter(|tier| usage.input > tier.above);
         reached.max_by_key(|tier| tier.above).map_or(rates, |tier| &tier.rates).cost(usage)
     }
@@ -281,7 +281,7 @@ impl PriceVersion {
     /// covers the standard service tier and that of `max_usage`, and one-hour cache writes if `max_usage` has any.
     #[must_use]
     pub fn upper_bound(&self, max_usage: &Usage) -> NanoUsd {
-        let with_hour = max_usage.cache_write_1h.0 > Tokens(0);
+        let with_hour = max_usage.cache_write_1h > Tokens(0);
         let bound = |service| {
             let (rates, tiers) = self.rates_of(service);
             let reachable = tiers.iter().filter(|tier| max_usage.input > tier.above).map(|tier| &tier.rates);
@@ -290,7 +290,7 @@ impl PriceVersion {
                 .map(|rates| rates.worst_case(with_hour).cost(max_usage))
                 .max()
         };
-        let at_rates = bound(None).max(max_usage.service_tier.0.and_then(|tier| bound(Some(tier))));
+        let at_rates = bound(None).max(max_usage.service_tier.and_then(|tier| bound(Some(tier))));
         at_rates.unwrap_or_default().saturating_add(self.extras.fees(max_usage))
     }
 
@@ -314,11 +314,11 @@ impl PriceVersion {
 
     /// Sets the fee of a web search in every tier that has none.
     pub fn default_web_search(&mut self, fee: NanoUsd) {
-        self.for_each_rates(|rates| rates.web_search.0 = rates.web_search.or(Some(fee)));
+        self.for_each_rates(|rates| rates.web_search = rates.web_search.or(Some(fee)));
     }
 
     fn for_each_rates(&mut self, change: impl Fn(&mut Rates)) {
-        let services = self.service_tiers.0.iter_mut().map(|price| (&mut price.rates, &mut price.tiers));
+        let services = self.service_tiers.iter_mut().map(|price| (&mut price.rates, &mut price.tiers));
         for (rates, tiers) in services.chain([(&mut self.rates, &mut self.tiers)]) {
             for rates in tiers.iter_mut().map(|tier| &mut tier.rates).chain([rates]) {
                 change(rates);

@@ -26,29 +26,29 @@ pub struct Usage {
     /// Duration of the attempt that responded, if the model is priced by time; otherwise 0.
     pub busy_ms: u32,
     /// Of `cache_write`: cached for one hour.
-    #[serde(default)]
-    pub cache_write_1h: Since<2, Tokens>,
+    #[serde(default, with = "Since::<2>")]
+    pub cache_write_1h: Tokens,
     /// Of `output`: generated images.
-    #[serde(default)]
-    pub image_output: Since<2, Tokens>,
+    #[serde(default, with = "Since::<2>")]
+    pub image_output: Tokens,
     /// Web searches that the provider ran.
-    #[serde(default)]
-    pub web_searches: Since<2, u32>,
+    #[serde(default, with = "Since::<2>")]
+    pub web_searches: u32,
     /// The tier that served the call; `None` if neither the request nor the response names one.
-    #[serde(default)]
-    pub service_tier: Since<2, Option<ServiceTier>>,
+    #[serde(default, with = "Since::<2>")]
+    pub service_tier: Option<ServiceTier>,
     /// Uses of the provider's other tools.
-    #[serde(default)]
-    pub tool_uses: Since<3, ToolUses>,
+    #[serde(default, with = "Since::<3>")]
+    pub tool_uses: ToolUses,
     /// The cost that the provider reported. A receipt has it only if it was the charge.
-    #[serde(default)]
-    pub reported_cost: Since<3, Option<NanoUsd>>,
+    #[serde(default, with = "Since::<3>")]
+    pub reported_cost: Option<NanoUsd>,
     /// Of `input`: the other kinds of media.
-    #[serde(default)]
-    pub media: Since<4, MediaInput<u32>>,
+    #[serde(default, with = "Since::<4>")]
+    pub media: MediaInput<u32>,
     /// Whether the provider kept the call within one geography, for a surcharge; `None` if that is not stated.
-    #[serde(default)]
-    pub regional: Since<5, Option<bool>>,
+    #[serde(default, with = "Since::<5>")]
+    pub regional: Option<bool>,
 }
 
 /// A count or a rate for each of these kinds of input tokens.
@@ -158,13 +158,13 @@ impl Usage {
         audio_output: u64 = usage.audio_output.0,
         images: u32 = usage.images,
         busy_ms: u32 = usage.busy_ms,
-        cache_write_1h: u64 = usage.cache_write_1h.0.0,
-        image_output: u64 = usage.image_output.0.0,
-        web_searches: u32 = usage.web_searches.0,
-        image_input: u32 = usage.media.0.image_input,
-        video_input: u32 = usage.media.0.video_input,
-        cached_audio: u32 = usage.media.0.cached_audio,
-        cached_image: u32 = usage.media.0.cached_image,
+        cache_write_1h: u64 = usage.cache_write_1h.0,
+        image_output: u64 = usage.image_output.0,
+        web_searches: u32 = usage.web_searches,
+        image_input: u32 = usage.media.image_input,
+        video_input: u32 = usage.media.video_input,
+        cached_audio: u32 = usage.media.cached_audio,
+        cached_image: u32 = usage.media.cached_image,
     };
 
     /// Plain tokens, of no special kind.
@@ -180,14 +180,14 @@ impl Usage {
             audio_output: Tokens(0),
             images: 0,
             busy_ms: 0,
-            cache_write_1h: Since(Tokens(0)),
-            image_output: Since(Tokens(0)),
-            web_searches: Since(0),
-            service_tier: Since(None),
-            tool_uses: Since(ToolUses::NONE),
-            reported_cost: Since(None),
-            media: Since(MediaInput { image_input: 0, video_input: 0, cached_audio: 0, cached_image: 0 }),
-            regional: Since(None),
+            cache_write_1h: Tokens(0),
+            image_output: Tokens(0),
+            web_searches: 0,
+            service_tier: None,
+            tool_uses: ToolUses::NONE,
+            reported_cost: None,
+            media: MediaInput { image_input: 0, video_input: 0, cached_audio: 0, cached_image: 0 },
+            regional: None,
         }
     }
 }

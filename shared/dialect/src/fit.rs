@@ -53,7 +53,7 @@ pub fn fit_call(
     let is_effort_only =
         target.client == ClientApi::Openai && matches!(call.thinking, Some(ReasoningConfig::Effort(_)));
     let is_shown = !is_effort_only && call.thinking != Some(ReasoningConfig::Off);
-    traits.reasoning_summary.0 = traits.reasoning_summary.0.or(Some(is_shown));
+    traits.reasoning_summary = traits.reasoning_summary.or(Some(is_shown));
     let target = FitTarget { traits: &traits, ..target };
     search::fit(call, target, losses)?;
     tools::fit(call, &traits, losses)?;

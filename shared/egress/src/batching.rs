@@ -11,7 +11,7 @@ mod shares;
 
 use std::time::Duration;
 
-use base::{Code, Mono, Name, Since, Tokens};
+use base::{Code, Mono, Name, Tokens};
 use bytes::Bytes;
 use dialect::batch::BatchItem;
 use dialect::kserve::rest::JSON_LENGTH_HEADER;
@@ -105,7 +105,7 @@ impl Egress {
         mut progress: Option<&'a mut CallProgress>,
     ) -> BoxFuture<'a, CallResult> {
         Box::pin(async move {
-            let mut call = CallHead { batch: Since(None), ..call };
+            let mut call = CallHead { batch: None, ..call };
             let host = &self.shared.host;
             let servers = self.servers_in_service(&call);
             let deadline = host.now() + Duration::from_millis(call.timeouts.total_ms.into());
@@ -193,7 +193,7 @@ fn may_join(call: &CallHead, body: &Payload) -> bool {
     body.size() <= MAX_CALL_BYTES
         && !body.is_one_shot()
         && !call.stream
-        && call.purpose.0 == CallPurpose::Request
+        && call.purpose == CallPurpose::Request
         && !is_paid_retry
 }
 

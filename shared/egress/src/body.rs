@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use base::{Code, Mono, Since};
+use base::{Code, Mono};
 use bytes::Bytes;
 use wire::call::{CallTail, Hop};
 use wire::ledger::{Outcome, Usage};
@@ -342,9 +342,9 @@ impl LocalBody {
             usage,
             reached_upstream: true,
             hops,
-            unreported_bytes: Since(unreported),
-            unknown_counters: Since(unknown.paths()),
-            reason: Since(self.events().and_then(UpstreamEvents::reason_for_client)),
+            unreported_bytes: unreported,
+            unknown_counters: unknown.paths(),
+            reason: self.events().and_then(UpstreamEvents::reason_for_client),
         }
     }
 

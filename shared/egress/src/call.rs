@@ -340,10 +340,10 @@ impl UpstreamAttempt<'_> {
         let mut timer = DeadlineTimer::new(self.shared.host.clone());
         let sent = if self.call.mcp().is_some() {
             Box::pin(self.send_mcp(&permit, &mut timer, progress)).await
-        } else if let wire::call::CallPurpose::Background(mode) = &self.call.purpose.0 {
-            Box::pin(self.send_in_background(mode.0, &permit, &mut timer, progress)).await
-        } else if let wire::call::CallPurpose::Resumption(response) = &self.call.purpose.0 {
-            Box::pin(self.resume(&response.0.id, &permit, progress)).await
+        } else if let wire::call::CallPurpose::Background(mode) = &self.call.purpose {
+            Box::pin(self.send_in_background(*mode, &permit, &mut timer, progress)).await
+        } else if let wire::call::CallPurpose::Resumption(response) = &self.call.purpose {
+            Box::pin(self.resume(&response.id, &permit, progress)).await
         } else {
             self.send_authenticated(&permit, &mut timer, progress).await
         };

@@ -77,10 +77,7 @@ impl Credential {
 
     /// Whether the whole body must be buffered to sign the request.
     pub(crate) fn signs_body(&self) -> bool {
-        matches!(
-            self.0.auth,
-            Auth::Hmac(_) | Auth::Sigv4(_) | Auth::Identity(base::Only(CloudIdentity::Aws(_)))
-        )
+        matches!(self.0.auth, Auth::Hmac(_) | Auth::Sigv4(_) | Auth::Identity(CloudIdentity::Aws(_)))
     }
 
     /// Resolves a valid credential whose scheme needs no access token.
@@ -142,7 +139,7 @@ impl RequestAuth {
             | Auth::Client(_)
             | Auth::Hmac(_)
             | Auth::Sigv4(_)
-            | Auth::Identity(base::Only(CloudIdentity::Aws(_))) => return None,
+            | Auth::Identity(CloudIdentity::Aws(_)) => return None,
             Auth::Dialect => api::key_header(dialect),
             Auth::Bearer | Auth::Oauth2(_) | Auth::Jwt(_) | Auth::Identity(_) => api::BEARER,
             Auth::Header { name, prefix } => (name.as_str(), prefix.as_str()),
@@ -160,7 +157,7 @@ impl RequestAuth {
     ) -> Option<()> {
         let CredentialInner { auth, secret, .. } = &*self.credential.0;
         let added = match auth {
-            Auth::Identity(base::Only(CloudIdentity::Aws(scheme))) => {
+            Auth::Identity(CloudIdentity::Aws(scheme)) => {
                 sigv4::sign(scheme, self.token.as_deref()?, request).ok()?
             }
             Auth::Hmac(scheme) => hmac::sign(scheme, secret, request, host.random_u128()).ok()?,

@@ -201,7 +201,7 @@ impl Egress {
                     headers,
                     body: UpstreamBody::forwarded(body),
                     provider_key,
-                    replica: head.replica.0,
+                    replica: head.replica,
                     notes,
                 })
             }

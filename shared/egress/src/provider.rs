@@ -64,10 +64,10 @@ pub fn provider_upstreams(
 /// Only the salt is set. A provider that is no hosted service of the model catalogue may be an engine. A single tenant
 /// needs no salt there: what it leaves in the cache matches no later request with one.
 fn serving(catalog: &Catalog, model: &Model, provider: &Provider) -> ServingPolicy {
-    let is_hosted = !matches!(provider.policy.catalogue.0.as_deref(), None | Some("none" | "self-hosted"));
+    let is_hosted = !matches!(provider.policy.catalogue.as_deref(), None | Some("none" | "self-hosted"));
     let is_engine = model.resolved_traits(Some(provider)).engine().is_some();
     let needs_salt = is_engine || (!is_hosted && catalog.has_several_tenants());
-    let cache_salt = model.serving.cache_salt.0.or_else(|| (!needs_salt).then_some(false));
+    let cache_salt = model.serving.cache_salt.or_else(|| (!needs_salt).then_some(false));
     ServingPolicy { cache_salt: cache_salt.into(), ..ServingPolicy::default() }
 }
 

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Backoff, Blame, Code, Elsewhere, Mono, Since, Usage};
+use base::{Backoff, Blame, Code, Elsewhere, Mono, Usage};
 use futures_util::TryStreamExt as _;
 use runtime::BoxFuture;
 use telemetry::trace::TraceContext;
@@ -94,7 +94,7 @@ impl Egress {
         if let Some(requests) = crate::split::requests_of(&call, &body) {
             return Box::pin(self.serve_split(call, requests, progress));
         }
-        if let Some(terms) = call.batch.0
+        if let Some(terms) = call.batch
             && !self.shared.options.captures.wants(&call, &self.shared.host)
         {
             return self.serve_batched((call, terms), body, progress);
@@ -137,7 +137,7 @@ impl Egress {
             }
             let wait = ContentWait::begin(&shared.host, &instance, call, now);
             let can_move = || {
-                !body.is_consumed() && call.retries.0 != Some(0) && shared.has_other_replica(&instance, call)
+                !body.is_consumed() && call.retries != Some(0) && shared.has_other_replica(&instance, call)
             };
             let ended = tokio::select! {
                 biased;
@@ -247,7 +247,7 @@ impl<'a> AttemptHistory<'a> {
         }
         self.record_failure(error);
         let is_spent = call.retries.is_some_and(|retries| self.hops.len() > usize::from(retries));
-        can_retry && !is_spent && call.purpose.0 != CallPurpose::Shadow
+        can_retry && !is_spent && call.purpose != CallPurpose::Shadow
     }
 
     /// Excludes the key from retries if the failure was specific to it, and otherwise the instance.
@@ -270,7 +270,7 @@ impl<'a> AttemptHistory<'a> {
             .as_ref()
             .is_some_and(|last| last.progress.key.is_some() && last.verdict.health.is_key_specific());
         self.reached = error.reached_upstream || (self.reached && !key_was_rejected);
-        let request_id = Since(error.progress.request_id.clone());
+        let request_id = error.progress.request_id.clone();
         if error.status.is_some()
             || !error.upstream_message.is_empty()
             || error.usage.is_some()
@@ -278,14 +278,14 @@ impl<'a> AttemptHistory<'a> {
         {
             let hop = u16::try_from(self.hops.len()).unwrap_or(u16::MAX);
             let upstream_message = error.upstream_message.to_string();
-            let usage = Since(error.usage);
+            let usage = error.usage;
             self.notes.push(AttemptNote {
                 hop,
                 status: error.status,
                 message: upstream_message,
                 usage,
                 request_id,
-                is_account_limit: Since(matches!(error.verdict.health, HealthSignal::AccountLimited(_))),
+                is_account_limit: matches!(error.verdict.health, HealthSignal::AccountLimited(_)),
             });
         }
         self.record_hop(&error.progress, error.status, error.verdict.code, error.usage);

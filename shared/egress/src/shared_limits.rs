@@ -96,7 +96,7 @@ impl SharedLimits {
             LimitTier::Admission => LimitScope::Region,
             LimitTier::Replica | LimitTier::ProviderKey => LimitScope::Mesh,
         };
-        limits.scope.0.unwrap_or(default)
+        limits.scope.unwrap_or(default)
     }
 
     /// Checks whether a call is known to be refused, without taking anything.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Code, Since, Tokens, Usage};
+use base::{Code, Tokens, Usage};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use wire::call::{CallHead, CallTail};
@@ -31,7 +31,7 @@ impl Egress {
         let host = &self.shared.host;
         let deadline = host.now() + Duration::from_millis(call.timeouts.total_ms.into());
         let count = requests.len().max(1) as u64;
-        call.batch = Since(None);
+        call.batch = None;
         call.tokens = call.tokens.div_ceil(count);
         call.input = Tokens(call.input.0.div_ceil(count));
         if let Some(progress) = progress {

@@ -250,9 +250,9 @@ impl Reconciler {
             problems,
             inventory: self.inventory(now).into(),
             mode: self.mode.into(),
-            allocations: base::Since(allocations.collect()),
+            allocations: allocations.collect(),
             models: models.into(),
-            failed_stops: base::Since(self.failed_stops.iter().cloned().collect()),
+            failed_stops: self.failed_stops.iter().cloned().collect(),
         }
     }
 

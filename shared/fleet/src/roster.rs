@@ -19,11 +19,14 @@ pub struct RosterEntry {
     pub pod: Option<String>,
     pub is_scaled: bool,
     /// The replica's part of a shared GPU, in GB; `None` if it has whole GPUs.
-    pub shared_gb: Since<4, Option<u32>>,
+    #[serde(default, with = "Since::<4>")]
+    pub shared_gb: Option<u32>,
     /// The model's name at its server, kept for the stop of a model that was changed or removed.
-    pub upstream_model: Since<4, Option<String>>,
+    #[serde(default, with = "Since::<4>")]
+    pub upstream_model: Option<String>,
     /// The version that starts instead if this one fails.
-    pub previous_version: Since<4, Option<Name>>,
+    #[serde(default, with = "Since::<4>")]
+    pub previous_version: Option<Name>,
 }
 
 impl ReplicaRoster {
@@ -44,7 +47,7 @@ impl ReplicaRoster {
             .filter(|entry| entry.placed.model == *model && entry.placed.stage != ReplicaStage::Ready);
         changing.find_map(|entry| {
             let was_serving = entry.placed.stage == ReplicaStage::Draining && !entry.placed.url.is_empty();
-            entry.previous_version.0.clone().or_else(|| was_serving.then(|| entry.placed.version.clone()))
+            entry.previous_version.clone().or_else(|| was_serving.then(|| entry.placed.version.clone()))
         })
     }
 
@@ -56,6 +59,6 @@ impl ReplicaRoster {
 
 impl RosterEntry {
     pub(crate) fn allocation(&self) -> GpuAllocation {
-        GpuAllocation { node: self.node.clone(), gpus: self.gpus.clone(), shared_gb: *self.shared_gb }
+        GpuAllocation { node: self.node.clone(), gpus: self.gpus.clone(), shared_gb: self.shared_gb }
     }
 }

@@ -78,7 +78,7 @@ fn the_previous_version_returns_after_a_restart() {
     region.run(1, |_| false);
     let mut saved = region.reconciler.roster;
     saved.0[0].placed.stage = ReplicaStage::Draining;
-    saved.0[0].previous_version.0 = "v1".parse().ok();
+    saved.0[0].previous_version = "v1".parse().ok();
     region.reconciler = Region::new(&[1], AllocationMode::WholeGpus).reconciler;
     region.reconciler.roster = saved;
     region.run(5, |entry| entry.placed.version.as_str() == "bad");
@@ -136,7 +136,7 @@ fn a_model_takes_the_smallest_gpus_of_an_allowed_type() {
     };
     let mut small = profile(20, "v1");
     assert_eq!(found(&small), Some(("l4".to_owned(), 1)));
-    let controls = Arc::make_mut(&mut small.controls.0);
+    let controls = Arc::make_mut(&mut small.controls);
     controls.gpu_types.insert("h100".parse().unwrap());
     controls.gpus = Some(3);
     assert_eq!(found(&small), Some(("h100".to_owned(), 3)));
@@ -215,6 +215,6 @@ fn profile(weights_gb: u32, version: &str) -> ResourceProfile {
         critical: false,
         regions: Residency::default(),
         version: version.parse().unwrap(),
-        controls: base::Since::default(),
+        controls: Default::default(),
     }
 }

@@ -151,7 +151,7 @@ fn check_use(header: &Value, claims: &Claims, issuer: &Issuer, purpose: Purpose)
         (Purpose::Client, _) => is_for_clients,
         // An ID token is addressed to the OAuth client. Edges see clients' tokens, and must not become operators.
         (Purpose::SignIn, Some(sign_in)) => {
-            !*sign_in.uses_id_token && has(&sign_in.audience) && !has(&sign_in.client_id) && !is_for_clients
+            !sign_in.uses_id_token && has(&sign_in.audience) && !has(&sign_in.client_id) && !is_for_clients
         }
         // OpenID Connect Core, section 3.1.3.7.
         (Purpose::IdToken, Some(sign_in)) => {
@@ -172,7 +172,7 @@ fn check_use(header: &Value, claims: &Claims, issuer: &Issuer, purpose: Purpose)
         _other => false,
     };
     let takes_id_token =
-        purpose == Purpose::IdToken || (purpose == Purpose::Client && *issuer.accepts_id_tokens);
+        purpose == Purpose::IdToken || (purpose == Purpose::Client && issuer.accepts_id_tokens);
     // A token with `cnf` is bound to a key of its holder, of which there is no proof here (RFC 7800).
     if !is_of_type || claims.get("cnf").is_some() || (is_id_token(claims) && !takes_id_token) {
         return Err(TokenError::Type);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::{Mono, Name, Only};
+use base::{Mono, Name};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use quinn::Runtime as _;
@@ -282,7 +282,7 @@ impl MeshConnection {
     /// # Errors
     /// [`MeshError`] if the stream ends without the reply.
     pub async fn ping(&self) -> Result<(), MeshError> {
-        let (_open, mut receiver) = self.open(StreamPurpose::Ping(Only(()))).await?;
+        let (_open, mut receiver) = self.open(StreamPurpose::Ping(())).await?;
         match receiver.recv().await?.map(|frame| frame.kind) {
             Some(FrameKind::MESSAGE_END) => Ok(()),
             found => Err(MeshError::Unexpected { expected: FrameKind::MESSAGE_END, found }),
@@ -309,7 +309,7 @@ impl MeshConnection {
         match &self.onward {
             None => sender.send(FrameKind::OPENING, &opening).await?,
             Some(to) => {
-                sender.send(FrameKind::OPENING, &StreamPurpose::Detour(Only(()))).await?;
+                sender.send(FrameKind::OPENING, &StreamPurpose::Detour(())).await?;
                 sender.send(FrameKind::RPC_REQUEST, &Detour { to: to.clone(), opening }).await?;
             }
         }

@@ -11,8 +11,8 @@ use wire::catalog::{Catalog, Key, Model, ModelRating, Route, RouteTarget};
 pub fn caller_policies<'a>(catalog: &'a Catalog, key: &'a Key) -> [Option<&'a CallerPolicy>; 3] {
     let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()));
     [
-        key.policy.0.as_deref(),
-        app.and_then(|app| app.policy.0.as_deref()),
+        key.policy.as_deref(),
+        app.and_then(|app| app.policy.as_deref()),
         catalog.tenants.get(&key.tenant).map(|tenant| &tenant.policy.caller),
     ]
 }

@@ -497,9 +497,9 @@ mod tests {
             hop: 0,
             status: Some(500),
             message: "no".to_owned(),
-            usage: base::Since(Some(Usage::default())),
-            request_id: base::Since(Some("their-77".to_owned())),
-            is_account_limit: base::Since(false),
+            usage: Some(Usage::default()),
+            request_id: Some("their-77".to_owned()),
+            is_account_limit: false,
         };
         let hops = RecordedHops { hops: &[hop], notes: &[(0, note)] };
         let record: serde_json::Value =

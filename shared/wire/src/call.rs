@@ -62,32 +62,45 @@ pub struct CallHead {
     /// A hash of the tenant and the conversation, for nodes that do not get `prompt`.
     pub session: Option<u64>,
     /// Set for the Responses dialect. Without it, a node of release 0.4 converts the response to a chat completion.
-    pub native_responses: Since<2, bool>,
+    #[serde(with = "Since::<2>")]
+    pub native_responses: bool,
     /// Whether a call in the Responses dialect goes to its compaction endpoint.
-    pub is_compaction: Since<2, bool>,
+    #[serde(with = "Since::<2>")]
+    pub is_compaction: bool,
     /// Restricts the serving side's attempts for a call that is not a client's own request.
-    pub purpose: Since<2, CallPurpose>,
+    #[serde(with = "Since::<2>")]
+    pub purpose: CallPurpose,
     /// Tags that the replica must have. A provider has none. The serving side checks them again.
-    pub replica_tags: Since<2, crate::catalog::policy::replica::ReplicaTags>,
+    #[serde(with = "Since::<2>")]
+    pub replica_tags: crate::catalog::policy::replica::ReplicaTags,
     /// For a wildcard `model`, the part of the requested name that `*` stands for; for a model with LoRA adapters, the
     /// adapter's name. The serving side checks it again.
-    pub wildcard_match: Since<2, Option<String>>,
+    #[serde(default, with = "Since::<2>")]
+    pub wildcard_match: Option<String>,
     /// Maximum attempts of the serving side after its first; `None` is its default.
-    pub retries: Since<2, Option<u8>>,
+    #[serde(default, with = "Since::<2>")]
+    pub retries: Option<u8>,
     /// Set if the call may share an upstream request with others.
-    pub batch: Since<2, Option<crate::catalog::policy::inference::BatchTerms>>,
+    #[serde(default, with = "Since::<2>")]
+    pub batch: Option<crate::catalog::policy::inference::BatchTerms>,
     /// The `timeouts` that the client lowered.
-    pub shortened: Since<2, crate::catalog::policy::overrides::ShortenedTimeouts>,
+    #[serde(with = "Since::<2>")]
+    pub shortened: crate::catalog::policy::overrides::ShortenedTimeouts,
     /// Empty if the call has only one possible target. Read it with [`CallHead::prompt_chain`].
-    pub prompt: Since<3, crate::prompt::PromptChain>,
+    #[serde(with = "Since::<3>")]
+    pub prompt: crate::prompt::PromptChain,
     /// The edge's choice among the provider's keys.
-    pub keys: Since<3, KeyChoice>,
+    #[serde(with = "Since::<3>")]
+    pub keys: KeyChoice,
     /// Whether the request allows a distant node to keep its body for references. Its tenant must allow that too.
-    pub may_retain: Since<3, bool>,
+    #[serde(with = "Since::<3>")]
+    pub may_retain: bool,
     /// Set if the provider is called with the client's own credential.
-    pub credential: Since<4, Option<Box<crate::client_credential::ForwardedCredential>>>,
+    #[serde(default, with = "Since::<4>")]
+    pub credential: Option<Box<crate::client_credential::ForwardedCredential>>,
     /// Set for a line of a batch, which can wait and so leaves room for other calls: the tier that it is sent at.
-    pub batch_line: Since<4, Option<base::ServiceTier>>,
+    #[serde(default, with = "Since::<4>")]
+    pub batch_line: Option<base::ServiceTier>,
 }
 
 /// The keys of a provider that suit a call. Unknown names are ignored.
@@ -112,13 +125,13 @@ pub enum CallPurpose {
     /// A message for an MCP server.
     Mcp(Box<McpCall>),
     /// A client's request on a passthrough route.
-    Passthrough(base::Only<3, Box<RequestLine>>),
+    Passthrough(#[serde(with = "base::Only::<3>")] Box<RequestLine>),
     /// A client's streamed request that the provider is asked to run in the background.
-    Background(base::Only<3, BackgroundMode>),
+    Background(#[serde(with = "base::Only::<3>")] BackgroundMode),
     /// A client's request of the operation `extension`, with its path.
-    Extension(base::Only<4, String>),
+    Extension(#[serde(with = "base::Only::<4>")] String),
     /// The rest of a background response that another call has started. The body is not sent to the provider.
-    Resumption(base::Only<4, Box<ProviderResponse>>),
+    Resumption(#[serde(with = "base::Only::<4>")] Box<ProviderResponse>),
 }
 
 /// A response that a provider runs in the background.
@@ -137,7 +150,8 @@ pub struct RequestLine {
     /// The path below the upstream's URL, and the query.
     pub target: String,
     /// The only replica that may get the request.
-    pub replica: Since<5, Option<Name>>,
+    #[serde(default, with = "Since::<5>")]
+    pub replica: Option<Name>,
 }
 
 /// The way in which a client follows its background response.
@@ -159,7 +173,8 @@ pub struct McpCall {
     /// The headers that the gateway wrote, as one `name:value` line each.
     pub headers: String,
     /// Set if the server is told about callers. It is empty in the gateway's own messages.
-    pub caller: Since<3, Option<McpCaller>>,
+    #[serde(default, with = "Since::<3>")]
+    pub caller: Option<McpCaller>,
     /// Set within one attempt, after the server redirected to its URL with or without a final slash.
     #[serde(skip)]
     pub is_redirected: bool,
@@ -208,19 +223,19 @@ impl CallHead {
     /// Set if the call is for an MCP server.
     #[must_use]
     pub fn mcp(&self) -> Option<&McpCall> {
-        if let CallPurpose::Mcp(call) = &self.purpose.0 { Some(call) } else { None }
+        if let CallPurpose::Mcp(call) = &self.purpose { Some(call) } else { None }
     }
 
     /// Set if the call is on a passthrough route.
     #[must_use]
     pub fn passthrough(&self) -> Option<&RequestLine> {
-        if let CallPurpose::Passthrough(line) = &self.purpose.0 { Some(&line.0) } else { None }
+        if let CallPurpose::Passthrough(line) = &self.purpose { Some(&line) } else { None }
     }
 
     /// The path of a call of the operation `extension`, if it is an allowed one.
     #[must_use]
     pub fn extension(&self) -> Option<ExtensionPath> {
-        if let CallPurpose::Extension(path) = &self.purpose.0 { ExtensionPath::find(&path.0) } else { None }
+        if let CallPurpose::Extension(path) = &self.purpose { ExtensionPath::find(&path) } else { None }
     }
 
     /// Whether the server answers with its tokenizer alone.
@@ -264,7 +279,8 @@ pub struct ReplyHead {
     /// The name of the provider key that was used.
     pub provider_key: Option<Name>,
     /// The replica that has answered, if it may have stored the response.
-    pub replica: Since<5, Option<Name>>,
+    #[serde(default, with = "Since::<5>")]
+    pub replica: Option<Name>,
 }
 
 /// An error before the response began.
@@ -293,11 +309,14 @@ pub struct CallTail {
     /// Attempts at the serving side, in order.
     pub hops: Vec<Hop>,
     /// Of an unfinished stream: bytes of text after the upstream's last report. `usage` counts each as an output token.
-    pub unreported_bytes: Since<2, Option<u64>>,
+    #[serde(default, with = "Since::<2>")]
+    pub unreported_bytes: Option<u64>,
     /// The paths of the counters in the upstream's usage that the serving node does not know.
-    pub unknown_counters: Since<3, Vec<String>>,
+    #[serde(with = "Since::<3>")]
+    pub unknown_counters: Vec<String>,
     /// The upstream's reason for failing a stream that had started, if the request is at fault.
-    pub reason: Since<4, Option<Box<str>>>,
+    #[serde(default, with = "Since::<4>")]
+    pub reason: Option<Box<str>>,
 }
 
 impl CallTail {
@@ -315,9 +334,9 @@ impl CallTail {
             usage: None,
             reached_upstream,
             hops,
-            unreported_bytes: Since(None),
-            unknown_counters: Since(Vec::new()),
-            reason: Since(None),
+            unreported_bytes: None,
+            unknown_counters: Vec::new(),
+            reason: None,
         }
     }
 }
@@ -332,12 +351,14 @@ pub struct AttemptNote {
     /// The upstream's error message, truncated and with possible secrets redacted; empty if there was none.
     pub message: String,
     /// The usage that the upstream reported despite the failure.
-    pub usage: Since<2, Option<Usage>>,
+    #[serde(default, with = "Since::<2>")]
+    pub usage: Option<Usage>,
     /// The id that the upstream gave to the request.
-    pub request_id: Since<2, Option<String>>,
+    #[serde(default, with = "Since::<2>")]
+    pub request_id: Option<String>,
     /// Whether the account has reached a quota of all its models, as when it has no credit.
-    #[serde(default)]
-    pub is_account_limit: Since<4, bool>,
+    #[serde(default, with = "Since::<4>")]
+    pub is_account_limit: bool,
 }
 
 /// One attempt at an upstream, or at a node that reported nothing about its own attempts.

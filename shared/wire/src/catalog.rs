@@ -6,9 +6,7 @@
 
 use std::sync::Arc;
 
-use base::{
-    Epoch, KeyHash, ModelName, Name, Only, Price, Priority, RegionName, SharedMap, TenantName, Tokens,
-};
+use base::{Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, SharedMap, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
 
 use crate::idempotency::IdempotencyFallback;
@@ -96,9 +94,8 @@ pub struct Limits {
     /// Input and output tokens per 24 hours, with a burst of that many.
     pub tokens_per_day: Option<u64>,
     /// The nodes that count together; the mesh's default if absent.
-    #[serde(default)]
-    #[schema(value_type = Option<crate::limits::LimitScope>)]
-    pub scope: base::Since<3, Option<crate::limits::LimitScope>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub scope: Option<crate::limits::LimitScope>,
 }
 
 /// A paying customer of the mesh.
@@ -118,11 +115,11 @@ pub struct Tenant {
     /// Data residency and routing preferences.
     pub steering: Arc<TenantSteering>,
     /// What edges store for it, and which objects at providers it may use.
-    #[serde(default)]
-    pub storage: base::Since<2, Arc<storage::TenantStorage>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub storage: Arc<storage::TenantStorage>,
     /// Labels and routing settings of all its calls.
-    #[serde(default)]
-    pub policy: base::Since<2, Arc<policy::TenantPolicy>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub policy: Arc<policy::TenantPolicy>,
 }
 
 /// One of a tenant's applications.
@@ -134,14 +131,14 @@ pub struct App {
     /// Limits on the app's calls.
     pub limits: Limits,
     /// Labels and routing settings. They take precedence over the tenant's.
-    #[serde(default)]
-    pub policy: base::Since<2, Option<Arc<policy::CallerPolicy>>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub policy: Option<Arc<policy::CallerPolicy>>,
     /// Tells it from earlier apps of its name, as [`base::TenantId::generation`] does. Central assigns it.
-    #[serde(default)]
-    pub generation: base::Since<3, u64>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub generation: u64,
     /// Set if people mint their own keys of this app.
-    #[serde(default)]
-    pub personal_keys: base::Since<4, Option<Arc<PersonalKeys>>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub personal_keys: Option<Arc<PersonalKeys>>,
 }
 
 /// An API key (virtual key). Only the hash of its secret is stored.
@@ -163,11 +160,11 @@ pub struct Key {
     /// The highest priority that its calls may have.
     pub priority: Priority,
     /// Labels and routing settings. They take precedence over the app's.
-    #[serde(default)]
-    pub policy: base::Since<2, Option<Arc<policy::CallerPolicy>>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub policy: Option<Arc<policy::CallerPolicy>>,
     /// The key's expiry, replaced secret and origin.
-    #[serde(default)]
-    pub lifecycle: base::Since<2, Option<Arc<KeyLifecycle>>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub lifecycle: Option<Arc<KeyLifecycle>>,
 }
 
 /// A company whose models the mesh calls with its own credentials.
@@ -186,20 +183,20 @@ pub struct Provider {
     /// The region where it processes calls. With `None` it gets no calls that have a residency restriction.
     pub region: Option<RegionName>,
     /// Prices that apply to its models unless they set their own.
-    #[serde(default)]
-    pub default_prices: base::Since<2, DefaultPrices>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub default_prices: DefaultPrices,
     /// Regions whose edges get its credentials and call it directly, sorted by name.
-    #[serde(default)]
-    pub direct: base::Since<2, Vec<RegionName>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub direct: Vec<RegionName>,
     /// The behaviour of its models, unless they declare their own.
-    #[serde(default)]
-    pub profile: base::Since<2, Arc<UpstreamProfile>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub profile: Arc<UpstreamProfile>,
     /// How it is reached.
-    #[serde(default)]
-    pub network: base::Since<2, network::ProviderNetwork>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub network: network::ProviderNetwork,
     /// Routing settings of all its models.
-    #[serde(default)]
-    pub policy: base::Since<2, Arc<policy::ProviderPolicy>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub policy: Arc<policy::ProviderPolicy>,
 }
 
 impl Provider {
@@ -228,8 +225,8 @@ pub struct ProviderKey {
     /// Input and output tokens per minute, with a burst of one minute's worth.
     pub tokens_per_min: Option<u64>,
     /// Further limits.
-    #[serde(default)]
-    pub extra_limits: base::Since<2, policy::replica::ExtraKeyLimits>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub extra_limits: policy::replica::ExtraKeyLimits,
 }
 
 /// A model server in a region.
@@ -250,11 +247,11 @@ pub struct Replica {
     /// Input and output tokens per minute, with a burst of one minute's worth.
     pub tokens_per_min: Option<u64>,
     /// Whether the replica is called with a credential.
-    #[serde(default)]
-    pub authenticated: base::Since<2, bool>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub authenticated: bool,
     /// The replica's part in load balancing.
-    #[serde(default)]
-    pub policy: base::Since<2, Arc<policy::ReplicaPolicy>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub policy: Arc<policy::ReplicaPolicy>,
 }
 
 /// The timeouts of a call, in milliseconds.
@@ -319,11 +316,11 @@ pub struct Model {
     /// Load balancing, health checks and placement of its servers.
     pub serving: Arc<ServingPolicy>,
     /// What its upstreams accept, and how their responses are read.
-    #[serde(default)]
-    pub profile: base::Since<2, Arc<UpstreamProfile>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub profile: Arc<UpstreamProfile>,
     /// Routing and lifecycle settings.
-    #[serde(default)]
-    pub policy: base::Since<2, Arc<policy::ModelPolicy>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub policy: Arc<policy::ModelPolicy>,
 }
 
 impl Model {
@@ -356,8 +353,8 @@ pub struct ModelGroup {
     /// If set, the models are ranked by score for each call.
     pub scoring: Option<Arc<GroupScoring>>,
     /// The choice among the models.
-    #[serde(default)]
-    pub policy: base::Since<2, Arc<policy::GroupPolicy>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub policy: Arc<policy::GroupPolicy>,
 }
 
 /// The order in which a route tries its targets.
@@ -394,8 +391,8 @@ pub struct Route {
     /// The fallback model, used when every target fails and no response is cached. Never one of the targets.
     pub last_resort: Option<ModelName>,
     /// Rules that choose other targets for some calls.
-    #[serde(default)]
-    pub policy: base::Since<2, Arc<policy::RoutePolicy>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub policy: Arc<policy::RoutePolicy>,
 }
 
 /// The whole configuration of one epoch. Cheap to clone: clones share every part that neither changes.
@@ -410,24 +407,24 @@ pub struct Catalog {
     pub groups: SharedMap<ModelName, ModelGroup>,
     pub routes: SharedMap<ModelName, Route>,
     pub budgets: SharedMap<Name, Budget>,
-    #[serde(default)]
-    pub issuers: base::Since<2, SharedMap<Name, Issuer>>,
-    #[serde(default)]
-    pub role_bindings: base::Since<2, SharedMap<Name, RoleBinding>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub issuers: SharedMap<Name, Issuer>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub role_bindings: SharedMap<Name, RoleBinding>,
     /// The objects of [`Owner::Api`]. Empty at edges.
-    #[serde(default)]
-    pub api_owned: base::Since<2, SharedMap<ObjectId, ()>>,
-    #[serde(default)]
-    pub regions: base::Since<2, SharedMap<RegionName, Region>>,
-    #[serde(default)]
-    pub guardrails: base::Since<2, SharedMap<Name, Guardrail>>,
-    #[serde(default)]
-    pub prompts: base::Since<2, SharedMap<Name, Prompt>>,
-    #[serde(default)]
-    pub dns_zones: base::Since<4, SharedMap<Name, dns::ManagedZone>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub api_owned: SharedMap<ObjectId, ()>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub regions: SharedMap<RegionName, Region>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub guardrails: SharedMap<Name, Guardrail>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub prompts: SharedMap<Name, Prompt>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub dns_zones: SharedMap<Name, dns::ManagedZone>,
     /// Empty at edges.
-    #[serde(default)]
-    pub integrations: base::Since<4, SharedMap<Name, Arc<integration::Integration>>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub integrations: SharedMap<Name, Arc<integration::Integration>>,
 }
 
 impl Catalog {
@@ -436,7 +433,7 @@ impl Catalog {
         match change {
             Change::Put(object) => self.put(object),
             Change::Remove(id) => self.remove(&id),
-            Change::SetOwner(Only((id, owner))) => self.set_owner(id, owner),
+            Change::SetOwner((id, owner)) => self.set_owner(id, owner),
         }
     }
 }

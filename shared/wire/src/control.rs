@@ -36,49 +36,49 @@ pub enum StreamPurpose {
     /// An edge reports its view of the regions to a central node, and receives the plan.
     Regions,
     /// An edge subscribes to its region's [`crate::credentials::CredentialSet`] at a central node.
-    Credentials(Only<2, ()>),
+    Credentials(#[serde(with = "Only::<2>")] ()),
     /// An edge asks another node to forward the stream; the next frame is a [`Detour`].
-    Detour(Only<2, ()>),
+    Detour(#[serde(with = "Only::<2>")] ()),
     /// A liveness check, answered with one empty frame.
-    Ping(Only<2, ()>),
+    Ping(#[serde(with = "Only::<2>")] ()),
     /// A node that calls providers exchanges [`KeyPause`]s with a central node.
-    KeyPauses(Only<2, ()>),
+    KeyPauses(#[serde(with = "Only::<2>")] ()),
     /// An edge sends another a [`crate::responses::StoreRequest`].
-    Responses(Only<2, ()>),
+    Responses(#[serde(with = "Only::<2>")] ()),
     /// An edge sends a central node an [`crate::identity::IdentityRequest`].
-    Identity(Only<2, ()>),
+    Identity(#[serde(with = "Only::<2>")] ()),
     /// An edge subscribes to ACME challenges and listener certificates; see [`crate::acme`].
-    Acme(Only<2, ()>),
+    Acme(#[serde(with = "Only::<2>")] ()),
     /// An edge sends a central node a [`crate::registration::RegistrationRequest`].
-    Registration(Only<2, ()>),
+    Registration(#[serde(with = "Only::<2>")] ()),
     /// A central node sends an edge a [`crate::verification::VerificationRequest`].
-    Verification(Only<2, ()>),
+    Verification(#[serde(with = "Only::<2>")] ()),
     /// An edge sends another a [`crate::feedback::Feedback`].
-    Feedback(Only<2, ()>),
+    Feedback(#[serde(with = "Only::<2>")] ()),
     /// A central node sends an edge a [`crate::explain::RouteQuery`].
-    RouteQuery(Only<2, ()>),
+    RouteQuery(#[serde(with = "Only::<2>")] ()),
     /// An edge asks a central node for the spend of some accounts; see [`crate::spend`].
-    Spend(Only<2, ()>),
+    Spend(#[serde(with = "Only::<2>")] ()),
     /// A central node sends an edge a [`crate::playground::RelayedRequest`].
-    Playground(Only<2, ()>),
+    Playground(#[serde(with = "Only::<2>")] ()),
     /// A central node searches an edge's recent requests. Query and reply are JSON, defined in `telemetry::recent`.
-    Requests(Only<2, ()>),
+    Requests(#[serde(with = "Only::<2>")] ()),
     /// A central node sends another node a [`crate::capture::CaptureCommand`].
-    Capture(Only<2, ()>),
+    Capture(#[serde(with = "Only::<2>")] ()),
     /// A central node sends an edge a [`crate::edge_query::EdgeQuery`].
-    EdgeQuery(Only<2, ()>),
+    EdgeQuery(#[serde(with = "Only::<2>")] ()),
     /// An edge compares its clock with a central node; see [`crate::clock`].
-    Clock(Only<3, ()>),
+    Clock(#[serde(with = "Only::<3>")] ()),
     /// Two nodes exchange [`crate::limits::LimitMessage`]s.
-    Limits(Only<3, ()>),
+    Limits(#[serde(with = "Only::<3>")] ()),
     /// An edge asks another of its region for credit, a cached response or a session with an MCP server.
-    Sibling(Only<3, ()>),
+    Sibling(#[serde(with = "Only::<3>")] ()),
     /// An edge sends its central node one [`ReceiptBatch`] beside the control stream.
-    Receipts(Only<3, ()>),
+    Receipts(#[serde(with = "Only::<3>")] ()),
     /// A stopping edge gives stored objects to another, with [`crate::stored::HandoverMessage`]s.
-    Handover(Only<3, ()>),
+    Handover(#[serde(with = "Only::<3>")] ()),
     /// An edge asks a central node whose content it may erase.
-    Erasure(Only<5, ()>),
+    Erasure(#[serde(with = "Only::<5>")] ()),
 }
 
 /// A provider's request not to use a key for a while.
@@ -120,11 +120,11 @@ pub enum ToCentral {
     /// The edge is shutting down gracefully, with all credit settled or returned.
     Bye,
     /// The counts of running rollouts.
-    Rollouts(Only<2, Vec<crate::rollout::RolloutReport>>),
+    Rollouts(#[serde(with = "Only::<2>")] Vec<crate::rollout::RolloutReport>),
     /// A token named a signing key that the edge does not have for this issuer.
-    UnknownSigningKey(Only<2, Name>),
+    UnknownSigningKey(#[serde(with = "Only::<2>")] Name),
     /// Credit that the edge gave to others, or received from them.
-    Transfers(Only<4, crate::transfers::TransferBatch>),
+    Transfers(#[serde(with = "Only::<4>")] crate::transfers::TransferBatch),
 }
 
 /// A control message from central to an edge.
@@ -155,7 +155,8 @@ pub enum ToEdge {
         /// Central nodes and registered edges.
         nodes: Vec<NodeAddr>,
         /// Revocations, the hosts of central nodes, and the CA that central signs with.
-        directory: Since<2, NodeDirectory>,
+        #[serde(with = "Since::<2>")]
+        directory: NodeDirectory,
     },
     /// Credit grants and recalls.
     Grants(CreditGrants),
@@ -177,12 +178,12 @@ pub enum ToEdge {
     /// This central node cannot serve the session now; try another.
     Unavailable { reason: String },
     /// The mesh's format level was raised to this during the session.
-    Level(Only<2, u16>),
+    Level(#[serde(with = "Only::<2>")] u16),
     /// The beginning of a large [`ToEdge::Snapshot`] or [`ToEdge::Delta`]. More parts may follow, then that message
     /// with the rest. Nothing takes effect before it arrives.
-    Part(Only<2, CatalogPart>),
+    Part(#[serde(with = "Only::<2>")] CatalogPart),
     /// Whether strict budgets get no credit, because central awaits other edges' reports after a restore.
-    GrantsPaused(Only<4, bool>),
+    GrantsPaused(#[serde(with = "Only::<4>")] bool),
 }
 
 /// A part of a configuration or of a change.
@@ -212,7 +213,8 @@ pub struct Hello {
     /// The version of the configuration that it has.
     pub have: Option<(Stamp, Epoch)>,
     /// Further facts that central must know too. They are removed before the registration is logged.
-    pub progress: Since<2, Option<EdgeProgress>>,
+    #[serde(default, with = "Since::<2>")]
+    pub progress: Option<EdgeProgress>,
 }
 
 /// The parameters of an accepted session.
@@ -236,14 +238,19 @@ pub struct EdgeHealth {
     /// Round trips to other nodes, in microseconds.
     pub links: Vec<(Name, u32)>,
     /// The space on the disk of its data directory.
-    pub disk: Since<3, Option<base::disk::DiskOutlook>>,
+    #[serde(default, with = "Since::<3>")]
+    pub disk: Option<base::disk::DiskOutlook>,
     /// Its limit of open files.
-    pub open_files: Since<3, Option<u64>>,
+    #[serde(default, with = "Since::<3>")]
+    pub open_files: Option<u64>,
     /// The unknown usage counters of the last day, each with the model that reported it last.
-    pub unknown_counters: Since<3, Vec<(String, ModelName)>>,
+    #[serde(with = "Since::<3>")]
+    pub unknown_counters: Vec<(String, ModelName)>,
     /// The age of its oldest unfinished write to disk, in whole seconds.
-    pub oldest_write_age_s: Since<4, u64>,
-    pub certificates: Since<4, CertificateExpiries>,
+    #[serde(with = "Since::<4>")]
+    pub oldest_write_age_s: u64,
+    #[serde(with = "Since::<4>")]
+    pub certificates: CertificateExpiries,
 }
 
 /// When a node's certificates expire.

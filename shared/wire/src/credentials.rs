@@ -28,7 +28,7 @@ pub enum UpstreamId {
     /// See [`CredentialSet::mcp_secrets`].
     McpSessions,
     /// All placed replicas of a model. Their credential has an empty URL, because the region's driver chooses the addresses.
-    Placement(base::Only<4, ModelName>),
+    Placement(#[serde(with = "base::Only::<4>")] ModelName),
 }
 
 /// The credentials of one upstream. An edge uses them only while its own configuration has the same URL and scheme.

@@ -6,7 +6,7 @@
 
 use std::marker::PhantomData;
 
-use base::{BudgetId, Epoch, Era, Only, RequestId, TenantId};
+use base::{BudgetId, Epoch, Era, RequestId, TenantId};
 
 use crate::call::CallFailure;
 use crate::control::StreamPurpose;
@@ -52,26 +52,26 @@ pub const CLAIMS: Exchange<ClaimRequest, Option<ClaimResponse>> = Exchange::new(
 
 /// [`IdentityRequest::Renew`]. The reply is the new certificate.
 pub const RENEWAL: Exchange<IdentityRequest, Result<String, String>> =
-    Exchange::new(StreamPurpose::Identity(Only(())));
+    Exchange::new(StreamPurpose::Identity(()));
 
 /// [`IdentityRequest::Deregister`]. The reply says whether the edge was removed.
 pub const DEREGISTRATION: Exchange<IdentityRequest, Result<bool, String>> =
-    Exchange::new(StreamPurpose::Identity(Only(())));
+    Exchange::new(StreamPurpose::Identity(()));
 
 /// Adds or removes a registered replica. The reply is the epoch that has the change.
 pub const REGISTRATION: Exchange<RegistrationRequest, Result<Epoch, RegistrationRefusal>> =
-    Exchange::new(StreamPurpose::Registration(Only(())));
+    Exchange::new(StreamPurpose::Registration(()));
 
 /// Reads the spend of some accounts.
-pub const SPEND: Exchange<Vec<BudgetId>, SpendReply> = Exchange::new(StreamPurpose::Spend(Only(())));
+pub const SPEND: Exchange<Vec<BudgetId>, SpendReply> = Exchange::new(StreamPurpose::Spend(()));
 
 /// Delivers receipts, which the control session acknowledges.
-pub const RECEIPTS: Exchange<ReceiptBatch, NoReply> = Exchange::new(StreamPurpose::Receipts(Only(())));
+pub const RECEIPTS: Exchange<ReceiptBatch, NoReply> = Exchange::new(StreamPurpose::Receipts(()));
 
 /// Asks about tenants that a configuration lacks, or whose settings exclude content that the edge has. The reply lists
 /// those for which that content may be erased, and is `None` unless the configuration is known to be current.
 pub const ERASURE: Exchange<(Era, Epoch, Vec<TenantId>), Option<Vec<TenantId>>> =
-    Exchange::new(StreamPurpose::Erasure(Only(())));
+    Exchange::new(StreamPurpose::Erasure(()));
 
 // From a central node to an edge.
 
@@ -81,23 +81,22 @@ pub const REFUSAL: Exchange<RequestId, Option<RefusalRecord>> = Exchange::new(St
 
 /// Verifies a model.
 pub const VERIFICATION: Exchange<VerificationRequest, VerificationReply> =
-    Exchange::new(StreamPurpose::Verification(Only(())));
+    Exchange::new(StreamPurpose::Verification(()));
 
 /// Explains how a call would be routed.
-pub const ROUTE_QUERY: Exchange<RouteQuery, RouteReply> = Exchange::new(StreamPurpose::RouteQuery(Only(())));
+pub const ROUTE_QUERY: Exchange<RouteQuery, RouteReply> = Exchange::new(StreamPurpose::RouteQuery(()));
 
 /// Makes a call for the console. The response's body follows in data frames.
-pub const PLAYGROUND: Exchange<RelayedRequest, RelayedReply> =
-    Exchange::new(StreamPurpose::Playground(Only(())));
+pub const PLAYGROUND: Exchange<RelayedRequest, RelayedReply> = Exchange::new(StreamPurpose::Playground(()));
 
 /// Searches recent requests. `telemetry::recent` defines the messages.
-pub const REQUESTS: JsonExchange = Exchange::new(StreamPurpose::Requests(Only(())));
+pub const REQUESTS: JsonExchange = Exchange::new(StreamPurpose::Requests(()));
 
 /// Runs a [`crate::capture::CaptureCommand`], also at another central node.
-pub const CAPTURE: JsonExchange = Exchange::new(StreamPurpose::Capture(Only(())));
+pub const CAPTURE: JsonExchange = Exchange::new(StreamPurpose::Capture(()));
 
 /// Answers a [`crate::edge_query::EdgeQuery`].
-pub const EDGE_QUERY: JsonExchange = Exchange::new(StreamPurpose::EdgeQuery(Only(())));
+pub const EDGE_QUERY: JsonExchange = Exchange::new(StreamPurpose::EdgeQuery(()));
 
 // From an edge to another.
 
@@ -108,25 +107,24 @@ pub const REPLAY: Exchange<ReplayRequest, Option<ReplayedResponse>> = Exchange::
 pub const STORED: Exchange<StoredRequest, Result<(), CallFailure>> = Exchange::new(StreamPurpose::Stored);
 
 /// Queries stored responses. A [`crate::responses::StoreReply`] can exceed a message, so it comes in data frames.
-pub const RESPONSES: Exchange<StoreRequest, NoReply> = Exchange::new(StreamPurpose::Responses(Only(())));
+pub const RESPONSES: Exchange<StoreRequest, NoReply> = Exchange::new(StreamPurpose::Responses(()));
 
 /// Passes a rating on. The reply says whether the edge knows the call.
-pub const FEEDBACK: Exchange<Feedback, bool> = Exchange::new(StreamPurpose::Feedback(Only(())));
+pub const FEEDBACK: Exchange<Feedback, bool> = Exchange::new(StreamPurpose::Feedback(()));
 
 /// [`SiblingQuery::CacheEntry`]. A further frame of the asking edge requests the body, which follows in data frames.
 pub const SIBLING_CACHE: Exchange<SiblingQuery, Option<OfferedEntry>> =
-    Exchange::new(StreamPurpose::Sibling(Only(())));
+    Exchange::new(StreamPurpose::Sibling(()));
 
 /// [`SiblingQuery::McpSession`]. The reply is the exported session.
-pub const SIBLING_SESSION: Exchange<SiblingQuery, Option<String>> =
-    Exchange::new(StreamPurpose::Sibling(Only(())));
+pub const SIBLING_SESSION: Exchange<SiblingQuery, Option<String>> = Exchange::new(StreamPurpose::Sibling(()));
 
 /// [`SiblingQuery::Chunks`].
-pub const SIBLING_CHUNKS: Exchange<SiblingQuery, NoReply> = Exchange::new(StreamPurpose::Sibling(Only(())));
+pub const SIBLING_CHUNKS: Exchange<SiblingQuery, NoReply> = Exchange::new(StreamPurpose::Sibling(()));
 
 /// [`SiblingQuery::Credit`].
 pub const SIBLING_CREDIT: Exchange<SiblingQuery, Vec<GivenCredit>> =
-    Exchange::new(StreamPurpose::Sibling(Only(())));
+    Exchange::new(StreamPurpose::Sibling(()));
 
 #[cfg(test)]
 mod tests {

@@ -18,13 +18,14 @@ pub struct HealthReport {
     /// Utilization of the node limit that is closest to exhaustion, in thousandths.
     pub load_per_mille: u16,
     /// `None` until the edge has tried to open its ports.
-    pub announcement: Since<4, Option<Announcement>>,
+    #[serde(default, with = "Since::<4>")]
+    pub announcement: Option<Announcement>,
 }
 
 impl HealthReport {
     /// A report without an announcement.
     #[must_use]
     pub const fn new(ready: bool, load_per_mille: u16) -> Self {
-        Self { ready, load_per_mille, announcement: Since(None) }
+        Self { ready, load_per_mille, announcement: None }
     }
 }

@@ -75,7 +75,7 @@ pub enum ClaimResponse {
     /// The conclusions are recorded. In response to a claim: its request has already released the key.
     Concluded,
     /// Another request used the key, and central no longer knows which.
-    Archived(Only<3, ArchivedClaim>),
+    Archived(#[serde(with = "Only::<3>")] ArchivedClaim),
 }
 
 /// The compact record of an old claim.

@@ -17,14 +17,14 @@ pub struct NodeDirectory {
     /// `None` while central cannot sign certificates.
     pub issuer: Option<IssuerTerms>,
     /// Whether nodes share the limits that have no scope.
-    #[serde(default)]
-    pub shares_limits: Since<3, bool>,
+    #[serde(default, with = "Since::<3>")]
+    pub shares_limits: bool,
     /// The edges whose removal is in progress.
-    #[serde(default)]
-    pub leaving: Since<5, BTreeSet<Name>>,
+    #[serde(default, with = "Since::<5>")]
+    pub leaving: BTreeSet<Name>,
     /// The regions that may have stored objects which no listed edge serves.
-    #[serde(default)]
-    pub absent: Since<5, BTreeSet<RegionName>>,
+    #[serde(default, with = "Since::<5>")]
+    pub absent: BTreeSet<RegionName>,
 }
 
 /// The revoked certificates of one identity.
@@ -65,7 +65,8 @@ pub enum IdentityRequest {
         /// Boot ID of the process that stopped.
         boot: u64,
         /// Whether its region has a bucket. The last edge of such a region stays, so that the bucket is not forgotten.
-        has_bucket: Since<5, bool>,
+        #[serde(with = "Since::<5>")]
+        has_bucket: bool,
     },
 }
 
@@ -80,7 +81,8 @@ pub struct JoinRequest {
     /// The node's public key, as a DER `SubjectPublicKeyInfo`.
     pub public_key: Vec<u8>,
     /// Present if a machine joins: a `serve` process, with an edge and perhaps a central node.
-    pub machine: Since<4, Option<MachineRequest>>,
+    #[serde(default, with = "Since::<4>")]
+    pub machine: Option<MachineRequest>,
 }
 
 /// A machine's part of a [`JoinRequest`].
@@ -110,7 +112,7 @@ pub enum JoinResponse {
     /// The outcome is unknown. The same request may be repeated.
     Unavailable(String),
     /// The machine has joined.
-    Machine(Only<4, Box<MachineGrant>>),
+    Machine(#[serde(with = "Only::<4>")] Box<MachineGrant>),
 }
 
 /// Everything that a machine needs to start. Its certificates are in PEM, and all are for the key of the request.

@@ -100,7 +100,8 @@ pub struct CreditGrants {
     pub incarnation: Incarnation,
     pub rows: Vec<GrantRow>,
     /// The number of the recipient's [transfers](crate::transfers) that central has applied.
-    pub transfers: Since<4, u64>,
+    #[serde(with = "Since::<4>")]
+    pub transfers: u64,
 }
 
 /// The last report of an incarnation that will never spend again. All unspent credit is returned.
@@ -127,7 +128,7 @@ pub enum ReceiptKind {
     Shadow,
 }
 
-/// As the derived implementation, except that `Shadow` requires level 2 although it has no content to wrap in
+/// As the derived implementation, except that `Shadow` requires level 2 although it has no content to mark with
 /// [`base::Only`].
 impl Serialize for ReceiptKind {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -137,12 +138,7 @@ impl Serialize for ReceiptKind {
             Self::Overhead => (2, "overhead"),
             Self::Shadow if serializer.is_human_readable() => (3, "shadow"),
             Self::Shadow => {
-                return serializer.serialize_newtype_variant(
-                    "ReceiptKind",
-                    3,
-                    "shadow",
-                    &base::Only::<2, ()>(()),
-                );
+                return serializer.serialize_newtype_variant("ReceiptKind", 3, "shadow", &base::Only::<2>);
             }
         };
         serializer.serialize_unit_variant("ReceiptKind", index, name)
@@ -220,11 +216,14 @@ pub struct Receipt {
     /// The charge to each budget.
     pub charges: Vec<Charge>,
     /// The name that the caller requested: a model, a group or a route.
-    pub requested_model: Since<2, Option<ModelName>>,
+    #[serde(default, with = "Since::<2>")]
+    pub requested_model: Option<ModelName>,
     /// The routing decisions that applied to the call.
-    pub routing: Since<2, ReceiptRouting>,
+    #[serde(with = "Since::<2>")]
+    pub routing: ReceiptRouting,
     /// With `tenant`, the tenant's id.
-    pub tenant_generation: Since<3, u64>,
+    #[serde(with = "Since::<3>")]
+    pub tenant_generation: u64,
 }
 
 /// The routing decisions that applied to a call, its savings and its attributes.
@@ -239,24 +238,24 @@ pub struct ReceiptRouting {
     /// The MCP tool that was called, by its server's own name of at most 256 bytes.
     pub tool: Option<String>,
     /// The nano-dollars that the upstream's prompt cache saved, less the surcharge for writing to it.
-    #[serde(default)]
-    pub prompt_cache_saved: Since<3, i64>,
+    #[serde(default, with = "Since::<3>")]
+    pub prompt_cache_saved: i64,
     /// The caller's environment and labels, and the request's tags.
-    #[serde(default)]
-    pub attributes: Since<3, crate::attributes::Attributes>,
+    #[serde(default, with = "Since::<3>")]
+    pub attributes: crate::attributes::Attributes,
     /// The request's tags, if `attributes` has fewer because totals are bounded.
-    #[serde(default)]
-    pub all_tags: Since<4, crate::attributes::TextSet>,
+    #[serde(default, with = "Since::<4>")]
+    pub all_tags: crate::attributes::TextSet,
     /// Whether the model had no price and its provider reported no cost. The cost is then an estimate, or zero.
-    #[serde(default)]
-    pub unpriced: Since<4, bool>,
+    #[serde(default, with = "Since::<4>")]
+    pub unpriced: bool,
 }
 
 impl Receipt {
     /// Whether the cost is not exact, because the usage is an estimate or the model had no price.
     #[must_use]
     pub fn has_estimated_cost(&self) -> bool {
-        self.estimated || self.routing.unpriced.0
+        self.estimated || self.routing.unpriced
     }
 
     /// All tags of the request.
@@ -268,7 +267,7 @@ impl Receipt {
     /// The id of the paying tenant.
     #[must_use]
     pub fn tenant_id(&self) -> base::TenantId {
-        base::TenantId { name: self.tenant.clone(), generation: self.tenant_generation.0 }
+        base::TenantId { name: self.tenant.clone(), generation: self.tenant_generation }
     }
 
     /// A receipt with no caller, no usage and the outcome `Lost`.
@@ -279,7 +278,7 @@ impl Receipt {
             kind,
             at,
             tenant: TenantName::mesh(),
-            tenant_generation: Since(0),
+            tenant_generation: 0,
             app: Name::mesh(),
             key: Name::mesh(),
             scenario: None,
@@ -298,8 +297,8 @@ impl Receipt {
             outcome: Outcome::Lost,
             code: None,
             charges: Vec::new(),
-            requested_model: Since(None),
-            routing: Since::default(),
+            requested_model: None,
+            routing: Default::default(),
         }
     }
 }

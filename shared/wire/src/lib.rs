@@ -1,7 +1,7 @@
 //! Every message between nodes: its type, its frame, its encoding and its version.
 //!
-//! Released fields and variants are never changed or reordered. A new field goes last as a [`base::Since`], and a new
-//! variant goes last with its content in a [`base::Only`] (`docs/operate/upgrades.md`). [`codec`] alone names the encoder, so
+//! Released fields and variants are never changed or reordered. A new field goes last with [`base::Since`], and a new
+//! variant goes last with [`base::Only`] (`docs/operate/upgrades.md`). [`codec`] alone names the encoder, so
 //! that it can be replaced in one file. Nothing here does I/O.
 
 pub mod acme;

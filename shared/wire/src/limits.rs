@@ -193,7 +193,8 @@ pub struct ShareReport {
     /// Whether this ends the lease.
     pub is_last: bool,
     /// Whether the queue was last seen with only batch calls, so that other nodes' queues go first.
-    pub has_only_batch: Since<4, bool>,
+    #[serde(with = "Since::<4>")]
+    pub has_only_batch: bool,
 }
 
 /// A coordinator's answer to reports.

@@ -27,13 +27,17 @@ pub struct StoreRecord {
     /// `None` if the record states only that the tenant owns these ids at a provider.
     pub turn: Option<StoredTurn>,
     /// `None` if it was stored below level 3. It then belongs to all apps of the name's first tenant.
-    pub owner: Since<3, Option<ObjectOwner>>,
+    #[serde(default, with = "Since::<3>")]
+    pub owner: Option<ObjectOwner>,
     /// Where its content may go, including that of the stored items that its call used.
-    pub confinements: Since<3, Vec<Confinement>>,
+    #[serde(with = "Since::<3>")]
+    pub confinements: Vec<Confinement>,
     /// Set if the record only locates a background response.
-    pub runner: Since<3, Option<Box<BackgroundRunner>>>,
+    #[serde(default, with = "Since::<3>")]
+    pub runner: Option<Box<BackgroundRunner>>,
     /// Set if an upstream has stored the response too.
-    pub copy: Since<5, Option<Box<UpstreamCopy>>>,
+    #[serde(default, with = "Since::<5>")]
+    pub copy: Option<Box<UpstreamCopy>>,
 }
 
 /// A response as a provider or a replica has stored it.
@@ -109,7 +113,8 @@ pub struct StoredTurn {
     /// The model whose upstream has stored the response too.
     pub held_by: Option<ModelName>,
     /// `input` and `response` encrypted, if they hold reversibly masked values. Those fields are then stored empty.
-    pub sealed: Since<3, Option<Bytes>>,
+    #[serde(default, with = "Since::<3>")]
+    pub sealed: Option<Bytes>,
 }
 
 /// An edge's request to another, on behalf of a tenant that it has authenticated.
@@ -118,9 +123,11 @@ pub struct StoreRequest {
     pub tenant: TenantName,
     pub query: StoreQuery,
     /// The client; `None` below level 3.
-    pub caller: Since<3, Option<ObjectOwner>>,
+    #[serde(default, with = "Since::<3>")]
+    pub caller: Option<ObjectOwner>,
     /// Whether the asking edge uses its region's bucket itself.
-    pub has_bucket: Since<3, bool>,
+    #[serde(with = "Since::<3>")]
+    pub has_bucket: bool,
 }
 
 /// An operation on a tenant's records.
@@ -135,9 +142,9 @@ pub enum StoreQuery {
     /// Deletes a response.
     Delete(String),
     /// Finds a response's record without its content, whatever the residency of its call.
-    Head(Only<5, String>),
+    Head(#[serde(with = "Only::<5>")] String),
     /// Lists the deletions of all tenants from this time on, the oldest first.
-    Deletions(Only<5, WallMs>),
+    Deletions(#[serde(with = "Only::<5>")] WallMs),
 }
 
 /// The result of a [`StoreQuery`].
@@ -148,7 +155,8 @@ pub struct StoreReply {
     /// The id that someone else owns, or that was deleted.
     pub matched: Option<String>,
     /// Whether the region's bucket answered; `None` if it was not asked.
-    pub bucket_answered: Since<3, Option<bool>>,
+    #[serde(default, with = "Since::<3>")]
+    pub bucket_answered: Option<bool>,
 }
 
 /// The record that a region's bucket holds under an id.

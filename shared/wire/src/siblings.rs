@@ -18,7 +18,7 @@ pub enum SiblingQuery {
     /// Tells which chunks of requests distant nodes have.
     Chunks(Vec<ChunkNote>),
     /// Asks for credit.
-    Credit(base::Only<4, crate::transfers::CreditRequest>),
+    Credit(#[serde(with = "base::Only::<4>")] crate::transfers::CreditRequest),
 }
 
 /// A cache entry without its body, which follows once the asking edge has chosen it.

@@ -744,7 +744,7 @@ fn registration(number: u64, size: usize) -> Command {
         last: None,
         mesh: "10.9.9.9:7000".parse().unwrap(),
         have: None,
-        progress: base::Since(None),
+        progress: None,
     };
     Command::Register(Registration { edge, region: "eu".parse().unwrap(), hello, issued: None.into() })
 }

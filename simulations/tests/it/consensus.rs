@@ -419,7 +419,7 @@ fn register(edge: &str, build: usize) -> Command {
             last: None,
             mesh: ([10, 9, 9, 9], 1).into(),
             have: None,
-            progress: base::Since(None),
+            progress: None,
         },
     })
 }

@@ -78,7 +78,7 @@ impl Session {
             last: None,
             mesh: endpoint.local_addr().unwrap(),
             have: None,
-            progress: Since(None),
+            progress: None,
         });
         for _attempt in 0..100 {
             let (mut sender, mut receiver) = connection.open(StreamPurpose::Control).await.unwrap();
@@ -97,7 +97,7 @@ impl Session {
         let mut parts = 0;
         loop {
             let (changes, epoch) = match self.receiver.expect(FrameKind::TO_EDGE).await.unwrap() {
-                ToEdge::Part(part) => (part.0.changes, None),
+                ToEdge::Part(part) => (part.changes, None),
                 ToEdge::Delta { changes, epoch, .. } => (changes, Some(epoch)),
                 ToEdge::Snapshot { objects, epoch, .. } => {
                     (objects.into_iter().map(Change::Put).collect(), Some(epoch))

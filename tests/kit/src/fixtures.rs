@@ -38,17 +38,17 @@ pub fn catalog() -> Catalog {
             weight: 1,
             priority: Priority::Interactive,
             steering: std::sync::Arc::default(),
-            storage: base::Since::default(),
-            policy: base::Since::default(),
+            storage: Default::default(),
+            policy: Default::default(),
         },
     );
     let app = App {
         tenant: tenant.clone(),
         name: "web".parse().unwrap(),
         limits,
-        policy: base::Since::default(),
-        generation: base::Since(0),
-        personal_keys: base::Since(None),
+        policy: Default::default(),
+        generation: 0,
+        personal_keys: None,
     };
     catalog.apps.insert((tenant.clone(), app.name.clone()), app);
     for (name, secret, revoked) in [("k1", "sk-test", false), ("k2", "sk-revoked", true)] {
@@ -63,8 +63,8 @@ pub fn catalog() -> Catalog {
             debug: true,
             revoked,
             priority: Priority::Interactive,
-            policy: base::Since::default(),
-            lifecycle: base::Since::default(),
+            policy: Default::default(),
+            lifecycle: Default::default(),
         };
         catalog.keys.insert(name, key);
     }
@@ -102,14 +102,14 @@ pub fn model(name: &str, url: &str) -> Model {
             requests_per_min: None,
             tokens_per_min: None,
             authenticated: false.into(),
-            policy: base::Since::default(),
+            policy: Default::default(),
         }],
         provider: None,
         timeouts: Timeouts::default(),
         limits: Limits::default(),
         serving: std::sync::Arc::default(),
-        profile: base::Since::default(),
-        policy: base::Since::default(),
+        profile: Default::default(),
+        policy: Default::default(),
     }
 }
 
@@ -126,8 +126,8 @@ pub fn budget(name: &str, unit: Unit) -> Budget {
         mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
-        credit: base::Since::default(),
-        user_limits: base::Since::default(),
+        credit: Default::default(),
+        user_limits: Default::default(),
     }
 }
 
@@ -154,19 +154,19 @@ pub fn call_head() -> CallHead {
         residency: wire::catalog::Residency::default(),
         input: Tokens(1),
         session: None,
-        prompt: base::Since::default(),
-        keys: base::Since::default(),
+        prompt: Default::default(),
+        keys: Default::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),
-        replica_tags: base::Since::default(),
-        shortened: base::Since::default(),
-        may_retain: base::Since::default(),
-        credential: base::Since::default(),
-        purpose: base::Since::default(),
+        replica_tags: Default::default(),
+        shortened: Default::default(),
+        may_retain: Default::default(),
+        credential: Default::default(),
+        purpose: Default::default(),
     }
 }
 

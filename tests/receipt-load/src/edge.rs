@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base::{Amount, Mono, Only, Role, Since, WindowId};
+use base::{Amount, Mono, Role, WindowId};
 use edge_core::delivery::DeliveryWindow;
 use mesh::{
     ConnectionPurpose, ExpectedPeer, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint,
@@ -111,7 +111,7 @@ async fn open_session(
         last: None,
         mesh: endpoint.local_addr()?,
         have: None,
-        progress: Since(None),
+        progress: None,
     };
     control.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(hello)).await?;
     let (welcome, catalog) = read_configuration(&mut receiver).await?;
@@ -161,7 +161,7 @@ impl Session {
         if !has_own_stream {
             return self.control.send(FrameKind::TO_CENTRAL, &ToCentral::Receipts(batch)).await;
         }
-        let (mut sender, _receiver) = self.connection.open(StreamPurpose::Receipts(Only(()))).await?;
+        let (mut sender, _receiver) = self.connection.open(StreamPurpose::Receipts(())).await?;
         sender.send(FrameKind::RPC_REQUEST, &batch).await?;
         sender.finish()
     }
@@ -180,7 +180,7 @@ async fn read_configuration(receiver: &mut FrameReceiver) -> Fallible<(Welcome, 
     loop {
         match receive(receiver).await? {
             ToEdge::Welcome(terms) => welcome = Some(terms),
-            ToEdge::Part(part) => part.0.changes.into_iter().for_each(|change| catalog.apply(change)),
+            ToEdge::Part(part) => part.changes.into_iter().for_each(|change| catalog.apply(change)),
             ToEdge::Snapshot { objects, .. } => {
                 objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
                 return Ok((welcome.ok_or("central sent no welcome")?, catalog));

@@ -32,7 +32,7 @@ impl Workload {
                 tenant: format!("tenant-{}", key % 100).parse()?,
                 app: "app".parse()?,
                 key: format!("key-{key}").parse()?,
-                requested_model: base::Since(Option::clone(&model)),
+                requested_model: Option::clone(&model),
                 model,
                 operation: Some(Operation::Chat),
                 served_by: Some("eu".to_owned()),

@@ -141,7 +141,7 @@ impl ChangeAuthority {
         let scope = if let CatalogObject::Budget(budget) = object { Some(&budget.scope) } else { None };
         let tenant = match (tenant.filter(|tenant| self.reach().includes(tenant)), tenant, scope) {
             (Some(visible), _, _) => visible,
-            (None, _, Some(BudgetScope::Key(key) | BudgetScope::KeyModel(base::Only((key, _))))) => {
+            (None, _, Some(BudgetScope::Key(key) | BudgetScope::KeyModel((key, _)))) => {
                 return Err(Denial::hidden(&ObjectId::Key(key.clone())));
             }
             (None, Some(hidden), _) => return Err(Denial::hidden(&ObjectId::Tenant(hidden.clone()))),
@@ -178,7 +178,7 @@ impl ChangeAuthority {
 
     /// Refuses to make a certificate an admin by removing its last binding, which is the usual way to end access.
     fn check_certificates(&self, current: &Catalog, next: &Catalog) -> Result<(), Denial> {
-        let changed = current.role_bindings.diff(&next.role_bindings.0).filter_map(|binding| binding.old);
+        let changed = current.role_bindings.diff(&next.role_bindings).filter_map(|binding| binding.old);
         let is_promoted = |name: &&Name| {
             !self.revoked.contains(*name)
                 && next.role_bindings.values().all(|binding| !binding.certificates.contains(name))

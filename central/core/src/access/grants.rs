@@ -25,16 +25,17 @@ pub enum Principal {
         /// The values of the issuer's group claim.
         groups: Vec<String>,
         /// The user's readable name and other claims.
-        profile: Since<3, Option<Box<UserProfile>>>,
+        #[serde(default, with = "Since::<3>")]
+        profile: Option<Box<UserProfile>>,
     },
     /// The holder of an admin API token.
     Token(Box<TokenIdentity>),
     /// The holder of the API key with this name, signed in to the console. It has no role.
     Key(Name),
     /// The holder of any other operator's certificate, which has only the roles of its bindings.
-    BoundCertificate(Only<5, Name>),
+    BoundCertificate(#[serde(with = "Only::<5>")] Name),
     /// The holder of the responding central node's own certificate. It is an admin whatever the bindings say.
-    Member(Only<5, Name>),
+    Member(#[serde(with = "Only::<5>")] Name),
 }
 
 /// The parts of an admin API token that decide its roles.
@@ -90,11 +91,7 @@ impl Principal {
     /// The name in an operator's certificate.
     #[must_use]
     pub const fn certificate(&self) -> Option<&Name> {
-        if let Self::Certificate(name) | Self::BoundCertificate(Only(name)) = self {
-            Some(name)
-        } else {
-            None
-        }
+        if let Self::Certificate(name) | Self::BoundCertificate(name) = self { Some(name) } else { None }
     }
 
     /// Whether both are the same certificate, user or token, whatever their groups.
@@ -131,9 +128,7 @@ impl Principal {
 
     pub(super) fn is_named_by(&self, binding: &RoleBinding) -> bool {
         match self {
-            Self::Certificate(name) | Self::BoundCertificate(Only(name)) => {
-                binding.certificates.contains(name)
-            }
+            Self::Certificate(name) | Self::BoundCertificate(name) => binding.certificates.contains(name),
             Self::User { issuer, subject, groups, profile } => {
                 binding.issuer.as_ref() == Some(issuer)
                     && (binding.subjects.contains(subject)
@@ -150,8 +145,8 @@ impl fmt::Display for Principal {
     /// `NAME`, `user:ISSUER:SUBJECT`, `token:NAME`, `key:NAME` or `member:NAME`. A [`Name`] has no colon, so no two principals look alike.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Certificate(name) | Self::BoundCertificate(Only(name)) => write!(f, "{name}"),
-            Self::Member(Only(name)) => write!(f, "member:{name}"),
+            Self::Certificate(name) | Self::BoundCertificate(name) => write!(f, "{name}"),
+            Self::Member(name) => write!(f, "member:{name}"),
             Self::User { issuer, subject, .. } => write!(f, "user:{issuer}:{subject}"),
             Self::Token(token) => write!(f, "token:{}", token.name),
             Self::Key(name) => write!(f, "key:{name}"),

@@ -52,7 +52,7 @@ impl ImposedRestrictions {
         let keys = old.keys.diff(&new.keys).map(|key| ObjectId::Key(key.key.clone()));
         let budgets = old.budgets.diff(&new.budgets).map(|budget| ObjectId::Budget(budget.key.clone()));
         // An object that files hand over to the API keeps the restrictions that they gave it.
-        let owned = old.api_owned.0.diff(&new.api_owned.0).filter(|one| one.old.is_none()).map(|one| one.key);
+        let owned = old.api_owned.diff(&new.api_owned).filter(|one| one.old.is_none()).map(|one| one.key);
         let handed_over = owned
             .filter(|id| matches!(id, ObjectId::App(..) | ObjectId::Key(_) | ObjectId::Budget(_)))
             .filter(|_id| Feature::BindingPolicies.exists_at(level))
@@ -166,7 +166,7 @@ pub(super) fn restrictions(object: &CatalogObject, level: u16) -> BTreeMap<Strin
         found.insert(format!("`limits.{name}`"), json!([limit, scope]));
     }
     if let CatalogObject::App(app) = object
-        && let Some(terms) = &app.personal_keys.0
+        && let Some(terms) = &app.personal_keys
     {
         let members = json!([terms.issuer, terms.everyone, terms.groups, terms.claims]);
         found.insert(MEMBERS.to_owned(), members);

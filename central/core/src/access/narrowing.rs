@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{AddressRange, ModelName, Only, Priority};
+use base::{AddressRange, ModelName, Priority};
 use serde_json::Value;
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::audience::Audience;
@@ -31,8 +31,8 @@ pub(super) fn narrowed(old: &CatalogObject, wanted: &CatalogObject) -> CatalogOb
         (Object::App(own), Object::App(wanted)) => {
             limits(&mut own.limits, &wanted.limits);
             optional_policy(&mut own.policy, wanted.policy.as_deref());
-            if let Some(terms) = &mut own.personal_keys.0 {
-                personal_keys(Arc::make_mut(terms), wanted.personal_keys.0.as_deref());
+            if let Some(terms) = &mut own.personal_keys {
+                personal_keys(Arc::make_mut(terms), wanted.personal_keys.as_deref());
             }
         }
         (Object::Key(own), Object::Key(wanted)) => key(own, wanted),
@@ -41,7 +41,7 @@ pub(super) fn narrowed(old: &CatalogObject, wanted: &CatalogObject) -> CatalogOb
         {
             budget(own, wanted);
         }
-        (Object::RoleBinding(Only(own)), Object::RoleBinding(wanted)) => members(own, wanted),
+        (Object::RoleBinding(own), Object::RoleBinding(wanted)) => members(own, wanted),
         (Object::Model(own), Object::Model(wanted)) => {
             audience(&mut Arc::make_mut(&mut own.policy).audience, &wanted.policy.audience);
         }
@@ -99,7 +99,7 @@ fn tenant(own: &mut Tenant, wanted: &Tenant) {
 fn budget(own: &mut Budget, wanted: &Budget) {
     let limit = own.limit.min(wanted.limit);
     let users = own.user_limits.keys().chain(wanted.user_limits.keys());
-    own.user_limits.0 = users
+    own.user_limits = users
         .map(|user| (*user, own.limit_of(user.0).min(wanted.limit_of(user.0))))
         .filter(|(user, lower)| *lower != limit || wanted.user_limits.contains_key(user))
         .collect_map();
@@ -147,7 +147,7 @@ fn key(own: &mut Key, wanted: &Key) {
 pub(super) fn end_key(own: &mut Key, wanted: &Key) {
     own.revoked |= wanted.revoked;
     if wanted.is_paused() {
-        own.edit_lifecycle(|lifecycle| lifecycle.paused.0 = true);
+        own.edit_lifecycle(|lifecycle| lifecycle.paused = true);
     }
     let expires = lower(own.expires(), wanted.expires());
     if expires != own.expires() {
@@ -160,7 +160,7 @@ pub(super) fn members(own: &mut RoleBinding, wanted: &RoleBinding) {
     own.groups = intersection(&own.groups, &wanted.groups, PartialEq::eq);
     own.subjects = intersection(&own.subjects, &wanted.subjects, PartialEq::eq);
     own.tokens = intersection(&own.tokens, &wanted.tokens, PartialEq::eq);
-    claims(&mut own.claims.0, &wanted.claims.0);
+    claims(&mut own.claims, &wanted.claims);
 }
 
 fn claims(own: &mut BTreeMap<String, Vec<String>>, wanted: &BTreeMap<String, Vec<String>>) {
@@ -240,9 +240,8 @@ pub(super) fn limits(own: &mut Limits, wanted: &Limits) {
     own.concurrency = lower(own.concurrency, wanted.concurrency);
     own.streams = lower(own.streams, wanted.streams);
     // A wider scope is stricter. An unset one is at most a region, and at least an edge.
-    let rank = |limits: &Limits| {
-        (limits.scope.0.unwrap_or(wire::limits::LimitScope::Region), limits.scope.is_some())
-    };
+    let rank =
+        |limits: &Limits| (limits.scope.unwrap_or(wire::limits::LimitScope::Region), limits.scope.is_some());
     if rank(wanted) > rank(own) {
         own.scope = wanted.scope;
     }

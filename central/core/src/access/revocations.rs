@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{KeyHash, Only, WallMs};
+use base::{KeyHash, WallMs};
 use wire::catalog::issuer::{ClientMapping, Issuer};
 use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId, Owner, RoleBinding, Tenant};
 
@@ -62,7 +62,7 @@ pub fn revocations(
         let mut invalid = next.problems().iter().map(|problem| problem.object.clone()).collect_set();
         if !Grants::of(author, &next).is_mesh_admin() {
             let own = current.role_bindings.values().filter(|binding| author.is_named_by(binding));
-            invalid.extend(own.map(|binding| ObjectId::RoleBinding(Only(binding.name.clone()))));
+            invalid.extend(own.map(|binding| ObjectId::RoleBinding(binding.name.clone())));
         }
         if invalid.is_empty() {
             return with_inherited_audiences(current, changes, level);
@@ -102,14 +102,9 @@ pub(super) fn is_blocked(tenant: &Tenant) -> bool {
 
 fn change_to(object: &CatalogObject) -> Change {
     match object {
-        CatalogObject::RoleBinding(Only(RoleBinding {
-            groups,
-            subjects,
-            certificates,
-            tokens,
-            claims,
-            ..
-        })) if groups.is_empty()
+        CatalogObject::RoleBinding(RoleBinding {
+            groups, subjects, certificates, tokens, claims, ..
+        }) if groups.is_empty()
             && subjects.is_empty()
             && certificates.is_empty()
             && tokens.is_empty()
@@ -176,10 +171,10 @@ impl<'a> FileObjects<'a> {
             {
                 Arc::make_mut(&mut own.policy).certificates.clone_from(&wanted.policy.certificates);
             }
-            (CatalogObject::Issuer(Only(own)), CatalogObject::Issuer(wanted)) => {
+            (CatalogObject::Issuer(own), CatalogObject::Issuer(wanted)) => {
                 return issuers(self.context.current, own, wanted);
             }
-            (CatalogObject::RoleBinding(Only(own)), CatalogObject::RoleBinding(wanted)) => {
+            (CatalogObject::RoleBinding(own), CatalogObject::RoleBinding(wanted)) => {
                 narrowing::members(own, wanted);
                 own.certificates
                     .retain(|name| wanted.certificates.contains(name) || self.needs_binding(name));
@@ -197,7 +192,7 @@ impl<'a> FileObjects<'a> {
     fn new_guardrails(&self) -> impl Iterator<Item = CatalogObject> {
         let current = &self.context.current.guardrails;
         let added = self.wanted.guardrails.values().filter(|one| !current.contains_key(&one.name));
-        added.map(|one| CatalogObject::Guardrail(Only(one.clone())))
+        added.map(|one| CatalogObject::Guardrail(one.clone()))
     }
 
     /// The files' version of `old`, also under another name.
@@ -208,7 +203,7 @@ impl<'a> FileObjects<'a> {
             CatalogObject::Key(key) => self.keys_by_secret.get(&key.hash).cloned().map(CatalogObject::Key),
             CatalogObject::Issuer(issuer) => {
                 let same = self.wanted.issuers.values().find(|other| other.url == issuer.url);
-                same.cloned().map(Only).map(CatalogObject::Issuer)
+                same.cloned().map(CatalogObject::Issuer)
             }
             _other => None,
         };
@@ -271,8 +266,8 @@ impl<'a> FileObjects<'a> {
             CatalogObject::Tenant(tenant) => {
                 Arc::make_mut(&mut tenant.policy).caller.allowed_ips = vec![NO_ADDRESS];
             }
-            CatalogObject::Issuer(Only(issuer)) => (issuer.clients, issuer.sign_in) = (Arc::default(), None),
-            CatalogObject::RoleBinding(Only(binding)) => {
+            CatalogObject::Issuer(issuer) => (issuer.clients, issuer.sign_in) = (Arc::default(), None),
+            CatalogObject::RoleBinding(binding) => {
                 (binding.groups, binding.subjects, binding.tokens) = (Vec::new(), Vec::new(), Vec::new());
                 binding.claims.clear();
                 binding.certificates.retain(|name| self.needs_binding(name));
@@ -305,7 +300,7 @@ fn issuers(current: &Catalog, own: &Issuer, wanted: &Issuer) -> Vec<CatalogObjec
     let mut sign_in = own.sign_in.as_ref().and_then(|_before| wanted.sign_in.clone());
     if let Some(sign_in) = &mut sign_in {
         // This change carries no new client secret.
-        *sign_in.is_confidential &=
+        sign_in.is_confidential &=
             own.url == wanted.url && crate::CredentialId::used_by_issuer(own).is_some();
     }
     let trusted = Issuer {
@@ -316,5 +311,5 @@ fn issuers(current: &Catalog, own: &Issuer, wanted: &Issuer) -> Vec<CatalogObjec
         ..wanted.clone()
     };
     let denying = Issuer { deny: Arc::clone(&wanted.deny), ..own.clone() };
-    [trusted, denying].map(|issuer| CatalogObject::Issuer(Only(issuer))).into()
+    [trusted, denying].map(|issuer| CatalogObject::Issuer(issuer)).into()
 }

@@ -29,13 +29,13 @@ pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHisto
         if old.tenants.get(&tenant.name).is_some_and(|old| old.policy.certificates != *trust)
             && let Some(old) = old.tenants.get_mut(&tenant.name)
         {
-            Arc::make_mut(&mut old.policy.0).certificates.clone_from(trust);
+            Arc::make_mut(&mut old.policy).certificates.clone_from(trust);
         }
     }
     for app in current.apps.values() {
-        if let Some(terms) = &app.personal_keys.0
+        if let Some(terms) = &app.personal_keys
             && let Some(old) = old.apps.get_mut(&(app.tenant.clone(), app.name.clone()))
-            && let Some(restored) = &mut old.personal_keys.0
+            && let Some(restored) = &mut old.personal_keys
         {
             let models = restored.models.clone();
             *restored = Arc::new(PersonalKeys {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Name, Only};
+use base::Name;
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::lifecycle::ModelStatus;
 use wire::catalog::policy::rule::RouteRules;
@@ -23,7 +23,7 @@ pub(super) fn tightened(mut object: CatalogObject, wanted: &CatalogObject) -> Ca
             guardrails(&mut policy.guardrails, &wanted.policy.guardrails);
             routing_rules(&mut policy.rules, &wanted.policy.rules);
         }
-        (Object::Guardrail(Only(own)), Object::Guardrail(Only(wanted)))
+        (Object::Guardrail(own), Object::Guardrail(wanted))
             if content::weakened_fields(own, wanted).next().is_none() =>
         {
             own.clone_from(wanted);

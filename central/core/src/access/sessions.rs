@@ -39,7 +39,8 @@ pub struct ConsoleCredential {
     /// The end of its validity.
     pub expires: WallMs,
     /// The expiry of the certificate or access token that made a link, which its session cannot outlast.
-    pub source_expires: Since<5, Option<WallMs>>,
+    #[serde(default, with = "Since::<5>")]
+    pub source_expires: Option<WallMs>,
 }
 
 impl ConsoleCredential {

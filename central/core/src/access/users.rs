@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::Since;
 use jwt::{Claims, VerifiedToken};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
@@ -94,7 +93,7 @@ impl Principal {
             issuer: token.issuer.name.clone(),
             subject: token.subject.clone(),
             groups: token.claims.texts(&sign_in.groups_claim).map(str::to_owned).collect(),
-            profile: Since(Some(Box::new(UserProfile::new(token, sign_in, catalog)))),
+            profile: Some(Box::new(UserProfile::new(token, sign_in, catalog))),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{ModelName, Name, Only, Since, TenantName};
+use base::{ModelName, Name, TenantName};
 use wire::catalog::policy::ModelPolicy;
 use wire::catalog::policy::lifecycle::ModelStatus;
 use wire::catalog::policy::mcp::{McpAccess, McpServer};
@@ -20,7 +20,7 @@ pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<
         CatalogObject::App(app) => Some(&app.tenant),
         CatalogObject::Key(key) => Some(&key.tenant),
         CatalogObject::Budget(budget) => tenant_of_budget(catalog, budget),
-        CatalogObject::RoleBinding(Only(binding)) => binding.tenant.as_ref(),
+        CatalogObject::RoleBinding(binding) => binding.tenant.as_ref(),
         CatalogObject::Provider(_)
         | CatalogObject::Model(_)
         | CatalogObject::Group(_)
@@ -47,7 +47,7 @@ pub(crate) fn tenant_of_scope<'a>(catalog: &'a Catalog, scope: &'a BudgetScope) 
         | BudgetScope::Scenario(tenant, _)
         | BudgetScope::EachUser(tenant, _) => Some(tenant),
         BudgetScope::Model(tenant, _model) => tenant.as_ref(),
-        BudgetScope::Key(key) | BudgetScope::KeyModel(Only((key, _))) => {
+        BudgetScope::Key(key) | BudgetScope::KeyModel((key, _)) => {
             catalog.keys.get(key).map(|key| &key.tenant)
         }
         BudgetScope::Provider(_)
@@ -68,7 +68,7 @@ pub fn is_visible_id(reach: &Reach, catalog: &Catalog, id: &ObjectId) -> bool {
         ObjectId::Budget(name) => {
             is_own(catalog.budgets.get(name).and_then(|budget| tenant_of_budget(catalog, budget)))
         }
-        ObjectId::RoleBinding(Only(name)) => {
+        ObjectId::RoleBinding(name) => {
             is_own(catalog.role_bindings.get(name).and_then(|binding| binding.tenant.as_ref()))
         }
         ObjectId::Model(_) | ObjectId::Group(_) | ObjectId::Route(_) => {
@@ -173,12 +173,12 @@ pub fn shown(reach: &Reach, catalog: &Catalog, object: CatalogObject) -> Option<
         CatalogObject::Model(model) => public_model(public_server(reach, catalog, &model), *model).into(),
         CatalogObject::Group(ModelGroup { name, mut models, .. }) => {
             models.retain(is_known);
-            CatalogObject::Group(ModelGroup { name, models, scoring: None, policy: Since::default() })
+            CatalogObject::Group(ModelGroup { name, models, scoring: None, policy: Default::default() })
         }
         CatalogObject::Route(mut route) => {
             route.targets.retain(|target| is_known(&target.model));
             let last_resort = route.last_resort.take().filter(is_known);
-            CatalogObject::Route(Route { last_resort, policy: Since::default(), ..route })
+            CatalogObject::Route(Route { last_resort, policy: Default::default(), ..route })
         }
         CatalogObject::Budget(mut budget) => {
             let is_own = |key: &Name| is_visible_id(reach, catalog, &ObjectId::Key(key.clone()));
@@ -215,8 +215,8 @@ fn public_model(mcp: Option<Arc<McpServer>>, model: Model) -> Model {
         mapping: None,
         schema: model.schema,
         serving: Arc::default(),
-        profile: Since::default(),
-        policy: Since(Arc::new(policy)),
+        profile: Default::default(),
+        policy: Arc::new(policy),
     }
 }
 

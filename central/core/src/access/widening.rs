@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{AddressRange, ModelName, Only, wildcard};
+use base::{AddressRange, ModelName, wildcard};
 use wire::catalog::policy::audience::Audience;
 use wire::catalog::policy::lifecycle::ModelStatus;
 use wire::catalog::policy::overrides::Override;
@@ -112,7 +112,7 @@ impl<'a> WiderAccess<'a> {
         wider.add_removed_offers(current, next);
         for (now, then) in latest.guardrails.diff(&next.guardrails).filter_map(|one| one.old.zip(one.new)) {
             for field in content::weakened_fields(now, then) {
-                wider.confirm_if(true, field, &ObjectId::Guardrail(Only(now.name.clone())));
+                wider.confirm_if(true, field, &ObjectId::Guardrail(now.name.clone()));
             }
         }
         for (now, then) in latest.tenants.diff(&next.tenants).filter_map(|one| one.old.zip(one.new)) {
@@ -125,7 +125,7 @@ impl<'a> WiderAccess<'a> {
             wider.add_policies(&id, app_policies(latest, now), app_policies(next, then));
             // An app without personal keys gives nobody one.
             let mut now = now.clone();
-            now.personal_keys.0.take_if(|_terms| then.personal_keys.is_none());
+            now.personal_keys.take_if(|_terms| then.personal_keys.is_none());
             wider.add_other_fields([now, then.clone()].map(CatalogObject::App));
         }
         for (now, then) in latest.keys.diff(&next.keys).filter_map(|one| one.old.zip(one.new)) {
@@ -326,7 +326,7 @@ impl<'a> WiderAccess<'a> {
 }
 
 pub(super) fn app_policies<'a>(catalog: &'a Catalog, app: &'a App) -> PolicyChain<'a> {
-    [app.policy.0.as_deref(), catalog.tenants.get(&app.tenant).map(|tenant| &tenant.policy.caller), None]
+    [app.policy.as_deref(), catalog.tenants.get(&app.tenant).map(|tenant| &tenant.policy.caller), None]
 }
 
 /// Whether a tenant loses the label by which a budget of `catalog` binds it.

@@ -29,9 +29,8 @@ pub struct AuditActor {
     /// The IP address of the connection's peer.
     pub address: Option<String>,
     /// A user's readable name, such as an email address, as its issuer stated it.
-    #[serde(default)]
-    #[schema(value_type = Option<String>)]
-    pub display_name: Since<3, Option<String>>,
+    #[serde(default, with = "Since::<3>")]
+    pub display_name: Option<String>,
 }
 
 impl Serialize for AuditActor {

@@ -475,7 +475,7 @@ impl Checker<'_> {
                 format!("tenant {tenant} has no app {app:?}"),
             ),
             BudgetScope::Shadow(model) => {
-                (catalog.find_model(model.as_str()).is_some(), "model", format!("no model {:?}", model.0))
+                (catalog.find_model(model.as_str()).is_some(), "model", format!("no model {:?}", model))
             }
             // A label needs no tenant yet.
             BudgetScope::Tenants(_) => (true, "tenant_label", String::new()),
@@ -486,10 +486,10 @@ impl Checker<'_> {
             BudgetScope::Model(Some(tenant), _model) if !catalog.tenants.contains_key(tenant) => {
                 (false, "tenant", format!("no tenant {tenant:?}"))
             }
-            BudgetScope::KeyModel(base::Only((key, _model))) if !catalog.keys.contains_key(key) => {
+            BudgetScope::KeyModel((key, _model)) if !catalog.keys.contains_key(key) => {
                 (false, "key", format!("no key {key:?}"))
             }
-            BudgetScope::Model(_, model) | BudgetScope::KeyModel(base::Only((_, model))) => {
+            BudgetScope::Model(_, model) | BudgetScope::KeyModel((_, model)) => {
                 (catalog.has_target(model), "model", format!("no model or group {model:?}"))
             }
             BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
@@ -527,7 +527,7 @@ impl Checker<'_> {
             let host = authority.split(':').next().unwrap_or_default();
             if host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok() {
                 self.add(id, url, "has an address, but `discover` needs a DNS name");
-            } else if host.starts_with('_') && *replica.policy.discover != Some(DnsRecords::Srv) {
+            } else if host.starts_with('_') && replica.policy.discover != Some(DnsRecords::Srv) {
                 self.add(id, url, "has the name of SRV records; set `discover: srv`");
             }
             let is_included = |other: &&Replica| other.name != replica.name && replica.includes(&other.name);

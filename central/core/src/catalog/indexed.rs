@@ -94,8 +94,8 @@ impl IndexedCatalog {
         indexed.references.update(&old.apps, &new.apps, references::of_app);
         indexed.references.update(&old.keys, &new.keys, references::of_key);
         indexed.references.update(&old.budgets, &new.budgets, references::of_budget);
-        indexed.references.update(&old.issuers.0, &new.issuers.0, references::of_issuer);
-        indexed.references.update(&old.role_bindings.0, &new.role_bindings.0, references::of_role_binding);
+        indexed.references.update(&old.issuers, &new.issuers, references::of_issuer);
+        indexed.references.update(&old.role_bindings, &new.role_bindings, references::of_role_binding);
         indexed.secrets.update(&old.keys, &new.keys, Key::hashes);
         indexed.mints.update(&old.keys, &new.keys, mint_request);
         indexed.revoked.update(&old.keys, &new.keys, |key| key.revoked.then_some(key.hash));
@@ -308,7 +308,7 @@ fn removed_names<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iterator<Item =
         .chain(removed(&old.apps, &new.apps).map(|(tenant, app)| ObjectId::App(tenant, app)))
         .chain(removed(&old.keys, &new.keys).map(ObjectId::Key))
         .chain(removed(&old.providers, &new.providers).map(ObjectId::Provider))
-        .chain(removed(&old.issuers.0, &new.issuers.0).map(|name| ObjectId::Issuer(name.into())))
+        .chain(removed(&old.issuers, &new.issuers).map(|name| ObjectId::Issuer(name.into())))
         .chain(callable.chain(aliases).map(ObjectId::Model))
 }
 
@@ -329,13 +329,13 @@ fn resized(mut size: usize, old: &Catalog, new: &Catalog) -> usize {
     resize(&mut size, &old.groups, &new.groups);
     resize(&mut size, &old.routes, &new.routes);
     resize(&mut size, &old.budgets, &new.budgets);
-    resize(&mut size, &old.issuers.0, &new.issuers.0);
-    resize(&mut size, &old.role_bindings.0, &new.role_bindings.0);
-    resize(&mut size, &old.regions.0, &new.regions.0);
-    resize(&mut size, &old.guardrails.0, &new.guardrails.0);
-    resize(&mut size, &old.prompts.0, &new.prompts.0);
-    resize(&mut size, &old.dns_zones.0, &new.dns_zones.0);
-    resize(&mut size, &old.integrations.0, &new.integrations.0);
+    resize(&mut size, &old.issuers, &new.issuers);
+    resize(&mut size, &old.role_bindings, &new.role_bindings);
+    resize(&mut size, &old.regions, &new.regions);
+    resize(&mut size, &old.guardrails, &new.guardrails);
+    resize(&mut size, &old.prompts, &new.prompts);
+    resize(&mut size, &old.dns_zones, &new.dns_zones);
+    resize(&mut size, &old.integrations, &new.integrations);
     size
 }
 

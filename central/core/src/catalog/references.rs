@@ -57,7 +57,7 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
         | CatalogObject::Prompt(_)
         | CatalogObject::DnsZone(_) => Vec::new(),
         CatalogObject::Integration(integration) => {
-            integration.webhook.iter().filter_map(|one| one.tenant.0.clone()).map(ObjectId::Tenant).collect()
+            integration.webhook.iter().filter_map(|one| one.tenant.clone()).map(ObjectId::Tenant).collect()
         }
         CatalogObject::Guardrail(guardrail) => guardrail.external().map(of_guard).unwrap_or_default(),
         CatalogObject::Issuer(issuer) => of_issuer(issuer),
@@ -135,7 +135,7 @@ pub(super) fn of_tenant(tenant: &Tenant) -> Vec<ObjectId> {
 
 pub(super) fn of_app(app: &App) -> Vec<ObjectId> {
     let mut ids = vec![ObjectId::Tenant(app.tenant.clone())];
-    if let Some(terms) = &app.personal_keys.0 {
+    if let Some(terms) = &app.personal_keys {
         ids.push(ObjectId::Issuer(terms.issuer.clone().into()));
         ids.extend(terms.models.iter().cloned().map(ObjectId::Model));
     }
@@ -175,8 +175,8 @@ pub(super) fn of_budget(budget: &Budget) -> Vec<ObjectId> {
             vec![ObjectId::App(tenant, app)]
         }
         BudgetScope::Tenants(_) => Vec::new(),
-        BudgetScope::Shadow(model) => vec![ObjectId::Model(model.0)],
-        BudgetScope::KeyModel(base::Only((key, model))) => vec![ObjectId::Key(key), ObjectId::Model(model)],
+        BudgetScope::Shadow(model) => vec![ObjectId::Model(model)],
+        BudgetScope::KeyModel((key, model)) => vec![ObjectId::Key(key), ObjectId::Model(model)],
         BudgetScope::Key(key) => vec![ObjectId::Key(key)],
         BudgetScope::Model(tenant, model) => {
             tenant.map(ObjectId::Tenant).into_iter().chain([ObjectId::Model(model)]).collect()

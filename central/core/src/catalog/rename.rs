@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Only, RegionName};
+use base::RegionName;
 use serde::{Deserialize, Serialize};
 use wire::catalog::guardrail::{GuardEndpoint, GuardrailKind};
 use wire::catalog::{Catalog, CatalogObject, Change, Model, ObjectId, Residency, Tenant};
@@ -34,8 +34,8 @@ impl RegionRename {
     pub(crate) fn rewrite_change(&self, change: &mut Change) {
         match change {
             Change::Put(object) => self.rewrite(object),
-            Change::Remove(id) | Change::SetOwner(Only((id, _))) => {
-                if let ObjectId::Region(Only(name)) = id {
+            Change::Remove(id) | Change::SetOwner((id, _)) => {
+                if let ObjectId::Region(name) = id {
                     self.rewrite_name(name);
                 }
             }
@@ -46,15 +46,15 @@ impl RegionRename {
         match object {
             CatalogObject::Tenant(tenant) => self.rewrite_tenant(tenant),
             CatalogObject::Model(model) => self.rewrite_model(model),
-            CatalogObject::Region(Only(region)) => self.rewrite_name(&mut region.name),
+            CatalogObject::Region(region) => self.rewrite_name(&mut region.name),
             CatalogObject::Provider(provider) => {
                 if let Some(region) = &mut provider.region {
                     self.rewrite_name(region);
                 }
-                self.rewrite_list(&mut provider.direct.0);
-                provider.direct.0.sort();
+                self.rewrite_list(&mut provider.direct);
+                provider.direct.sort();
             }
-            CatalogObject::Guardrail(Only(guardrail)) => {
+            CatalogObject::Guardrail(guardrail) => {
                 let GuardrailKind::External(guard) = &mut guardrail.kind else { return };
                 for endpoint in &mut Arc::make_mut(guard).endpoints {
                     if let GuardEndpoint::Url { region: Some(region), .. } = endpoint {
@@ -62,7 +62,7 @@ impl RegionRename {
                     }
                 }
             }
-            CatalogObject::Integration(Only(integration)) => {
+            CatalogObject::Integration(integration) => {
                 let Some(acme) = &mut Arc::make_mut(integration).acme else { return };
                 acme.certificates.iter_mut().for_each(|one| self.rewrite_list(&mut one.regions));
             }
@@ -91,19 +91,19 @@ impl RegionRename {
         let steering = Arc::make_mut(&mut tenant.steering);
         self.rewrite_residency(&mut steering.residency);
         steering.countries.values_mut().for_each(|residency| self.rewrite_residency(residency));
-        if let Some(log) = &mut Arc::make_mut(&mut tenant.policy.0).content_log {
+        if let Some(log) = &mut Arc::make_mut(&mut tenant.policy).content_log {
             self.rewrite_list(&mut Arc::make_mut(log).regions);
         }
     }
 
     fn rewrite_model(&self, model: &mut Model) {
         model.replicas.iter_mut().for_each(|replica| self.rewrite_name(&mut replica.region));
-        if let Some(registration) = &mut Arc::make_mut(&mut model.policy.0).registration {
+        if let Some(registration) = &mut Arc::make_mut(&mut model.policy).registration {
             registration.tokens.iter_mut().for_each(|token| self.rewrite_list(&mut token.regions));
         }
         if let Some(placement) = &mut Arc::make_mut(&mut model.serving).placement {
             self.rewrite_residency(&mut placement.regions);
-            let per_region = &mut Arc::make_mut(&mut placement.controls.0).per_region;
+            let per_region = &mut Arc::make_mut(&mut placement.controls).per_region;
             if let Some(bounds) = per_region.remove(&self.from) {
                 per_region.insert(self.to.clone(), bounds);
             }

@@ -39,7 +39,7 @@ impl TenantSizes {
                 budget.new.and_then(|budget| Some((tenant_of_budget(new, budget)?, budget))),
             );
         }
-        for binding in old.role_bindings.0.diff(&new.role_bindings.0) {
+        for binding in old.role_bindings.diff(&new.role_bindings) {
             sizes.replace(
                 binding.old.and_then(|binding| Some((binding.tenant.as_ref()?, binding))),
                 binding.new.and_then(|binding| Some((binding.tenant.as_ref()?, binding))),

@@ -105,8 +105,7 @@ fn a_full_table_archives_finished_claims_which_stay_taken_for_a_day() {
     assert!(bytes.len() < 3_000 * 12, "{} bytes", bytes.len());
     table = wire::codec::decode(&bytes).unwrap();
     let mut ask = |now, claim| table.apply(LogMs(now), &edge(), &ClaimRequest::Claim(claim), |_| None);
-    let used =
-        |is_mismatch| ClaimResponse::Archived(Only(ArchivedClaim { is_mismatch, outcome: Outcome::Cut }));
+    let used = |is_mismatch| ClaimResponse::Archived(ArchivedClaim { is_mismatch, outcome: Outcome::Cut });
     for n in 1..2_990 {
         assert_eq!(
             ask(DAY - 1, KeyClaim { request: RequestId(9_000), ..claim(n, n) }),

@@ -151,7 +151,7 @@ impl Repricer {
             scenario: receipt.scenario.clone(),
             provider: (receipt.provider.clone(), receipt.provider_key.clone()),
             region: receipt.region.clone(),
-            attributes: Attributes { tags: TextSet::default(), ..receipt.routing.attributes.0.clone() },
+            attributes: Attributes { tags: TextSet::default(), ..receipt.routing.attributes.clone() },
         };
         let (last, sum) = self.rows.entry(key).or_default();
         *last = receipt.at.max(*last);
@@ -170,7 +170,7 @@ impl Repricer {
             let (tenant, app, api_key) = key.payer;
             let mut like = Receipt {
                 tenant: tenant.name,
-                tenant_generation: base::Since(tenant.generation),
+                tenant_generation: tenant.generation,
                 app,
                 key: api_key,
                 scenario: key.scenario,
@@ -179,7 +179,7 @@ impl Repricer {
                 provider_key: key.provider.1,
                 ..Receipt::blank(ReceiptKind::Call, RequestId(0), at, key.region)
             };
-            like.routing.attributes.0 = key.attributes;
+            like.routing.attributes = key.attributes;
             CorrectionRow { like, amount }
         };
         let rows: Vec<CorrectionRow> = self.rows.into_iter().map(row).collect();

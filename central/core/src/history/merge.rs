@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Epoch, Since};
+use base::Epoch;
 use wire::catalog::{Catalog, Change, ObjectId};
 
 use super::{EpochKind, EpochRecord, RetainedEpoch};
@@ -51,7 +51,7 @@ pub(super) fn merge_tenant_epochs(
     current: &Catalog,
 ) -> Vec<RetainedEpoch> {
     let (older, newer) = records.split_at(records.len().saturating_sub(spared));
-    let is_of_tenants = |retained: &RetainedEpoch| retained.record.kind.0 != EpochKind::Operator;
+    let is_of_tenants = |retained: &RetainedEpoch| retained.record.kind != EpochKind::Operator;
     let mut spans = None;
     let mut merged = Vec::new();
     for sequence in older.chunk_by(|one, next| is_of_tenants(one) && is_of_tenants(next)) {
@@ -70,8 +70,8 @@ pub(super) fn merge_tenant_epochs(
                 note: String::new(),
                 forward: Arc::default(),
                 back: reverse_changes(sequence, is_used_elsewhere),
-                kind: Since(EpochKind::Merged),
-                replaced_urls: Since::default(),
+                kind: EpochKind::Merged,
+                replaced_urls: Default::default(),
             }));
         } else {
             merged.extend_from_slice(sequence);

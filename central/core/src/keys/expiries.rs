@@ -41,7 +41,7 @@ pub(crate) fn expiring(key: &Key, at: WallMs) -> Option<Key> {
         key.edit_lifecycle(|lifecycle| {
             lifecycle.expires = Some(at);
             // A later extension must not bring the replaced secret back.
-            for replaced in lifecycle.previous.iter_mut().chain(&mut lifecycle.earlier.0) {
+            for replaced in lifecycle.previous.iter_mut().chain(&mut lifecycle.earlier) {
                 replaced.until = replaced.until.min(at);
             }
         });

@@ -105,7 +105,7 @@ pub fn rotate(key: &Key, secret: &NewSecret, rotation: Rotation) -> Key {
     rotated.edit_lifecycle(|lifecycle| {
         lifecycle.expires = rotation.expires.or(lifecycle.expires);
         lifecycle.previous = (until > rotation.at).then_some(PreviousSecret { hash: key.hash, until });
-        lifecycle.earlier.0 = earlier.collect();
+        lifecycle.earlier = earlier.collect();
         lifecycle.issue = Some(issue(secret, rotation.at, rotation.request));
     });
     rotated

@@ -32,7 +32,7 @@ pub fn user_hash(issuer: &Name, subject: &str) -> UserHash {
 
 /// The terms of all tenants that have personal keys.
 pub fn all_terms(catalog: &Catalog) -> impl Iterator<Item = (&TenantName, &PersonalKeys)> {
-    catalog.apps.values().filter_map(|app| Some((&app.tenant, app.personal_keys.0.as_deref()?)))
+    catalog.apps.values().filter_map(|app| Some((&app.tenant, app.personal_keys.as_deref()?)))
 }
 
 /// A person's keys in all tenants.
@@ -148,7 +148,7 @@ pub fn renew(catalog: &Catalog, user: &Principal, now: WallMs) -> Vec<Change> {
     let renewed = |key: &Key| {
         let holder = user.holder(catalog, &key.tenant, now)?;
         let mut key = key.clone();
-        key.edit_lifecycle(|lifecycle| lifecycle.person.0 = Some(holder));
+        key.edit_lifecycle(|lifecycle| lifecycle.person = Some(holder));
         Some(Change::Put(CatalogObject::Key(key)))
     };
     keys.into_iter().filter(|key| !has_ended(key, now)).filter_map(renewed).collect()
@@ -191,7 +191,7 @@ pub(crate) fn end_orphans(
         } else if has_left.is_some() && person.lapses != WallMs::default() {
             // Not the present, because edges judge a lapse by their own clocks.
             let lapsed = Person { lapses: WallMs::default(), ..person.clone() };
-            key.edit_lifecycle(|lifecycle| lifecycle.person.0 = Some(Arc::new(lapsed)));
+            key.edit_lifecycle(|lifecycle| lifecycle.person = Some(Arc::new(lapsed)));
         } else {
             continue;
         }
@@ -214,7 +214,7 @@ fn includes(wide: &PersonalKeys, narrow: &PersonalKeys) -> bool {
 pub(crate) fn shorten_lifetimes(next: &mut Catalog, current: &IndexedCatalog, now: WallMs) {
     let apps = next.apps.clone();
     for app in current.apps.diff(&apps).filter_map(|app| app.new) {
-        let Some(terms) = &app.personal_keys.0 else { continue };
+        let Some(terms) = &app.personal_keys else { continue };
         if current.personal_keys(&app.tenant).is_some_and(|old| old.lifetime_s <= terms.lifetime_s) {
             continue;
         }
@@ -224,7 +224,7 @@ pub(crate) fn shorten_lifetimes(next: &mut Catalog, current: &IndexedCatalog, no
                 && let Some(person) = key.person().filter(|person| person.lapses > lapses).cloned()
             {
                 key.edit_lifecycle(|lifecycle| {
-                    lifecycle.person.0 = Some(Arc::new(Person { lapses, ..person }));
+                    lifecycle.person = Some(Arc::new(Person { lapses, ..person }));
                 });
             }
         }
@@ -275,7 +275,7 @@ pub fn mint(
     let mut changes = minted.map_err(|_taken| Denial::Conflict(format!("key {name} exists; try again")))?;
     for change in &mut changes {
         if let Change::Put(CatalogObject::Key(key)) = change {
-            key.edit_lifecycle(|lifecycle| lifecycle.person.0 = Some(Arc::clone(&holder)));
+            key.edit_lifecycle(|lifecycle| lifecycle.person = Some(Arc::clone(&holder)));
         }
     }
     changes.extend(renew(current, user, now));
@@ -296,7 +296,7 @@ pub fn is_removal(current: &Catalog, changes: &[Change]) -> bool {
     let Some(mut expected) = current.apps.get(&(new.tenant.clone(), new.name.clone())).cloned() else {
         return false;
     };
-    let (Some(terms), Some(wanted)) = (&mut expected.personal_keys.0, &new.personal_keys.0) else {
+    let (Some(terms), Some(wanted)) = (&mut expected.personal_keys, &new.personal_keys) else {
         return false;
     };
     let Some(subject) = wanted.removed.iter().find(|entry| !terms.removed.contains(*entry)) else {
@@ -304,7 +304,7 @@ pub fn is_removal(current: &Catalog, changes: &[Change]) -> bool {
     };
     Arc::make_mut(terms).removed.insert(subject.clone());
     // Central assigns it when the change is applied.
-    expected.generation.0 = new.generation.0;
+    expected.generation = new.generation;
     expected == *new && find(current, &new.tenant, subject).iter().any(|person| person.subject == *subject)
 }
 

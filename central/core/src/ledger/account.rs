@@ -103,14 +103,19 @@ pub(super) struct LedgerAccount {
     sealed: bool,
     /// The token bucket of a rolling budget.
     bucket: Option<RollingBucket>,
-    pub(super) inherited: base::Since<3, Option<Box<InheritedAmounts>>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub(super) inherited: Option<Box<InheritedAmounts>>,
     /// The end user's spending before it was last idle, which `totals` does not include.
-    pub(super) carried: base::Since<3, Amount>,
+    #[serde(with = "base::Since::<3>")]
+    pub(super) carried: Amount,
     /// In a per-user budget, the otherwise empty account of user 0 holds the window's idle users.
-    pub(super) idle: base::Since<3, Option<Box<super::idle::IdleUsers>>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub(super) idle: Option<Box<super::idle::IdleUsers>>,
     /// Present for a rolling budget that is not per user.
-    recent: base::Since<3, Option<Box<RecentSpending>>>,
-    pub(super) in_transit: base::Since<4, Option<Box<super::transfers::CreditInTransit>>>,
+    #[serde(default, with = "base::Since::<3>")]
+    recent: Option<Box<RecentSpending>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub(super) in_transit: Option<Box<super::transfers::CreditInTransit>>,
 }
 
 /// The amounts of a budget's earlier versions that count against an account's limit.
@@ -168,9 +173,9 @@ impl LedgerAccount {
         let spent = self.totals.settled(&self.holders);
         let is_new = self.bucket.is_none();
         if is_sliding && self.recent.is_none() {
-            self.recent.0 = Some(Box::new(RecentSpending::new(is_new)));
+            self.recent = Some(Box::new(RecentSpending::new(is_new)));
         }
-        let before = self.recent.0.as_mut().and_then(|recent| recent.record(roll, spent, clock));
+        let before = self.recent.as_mut().and_then(|recent| recent.record(roll, spent, clock));
         self.bucket = Some(match before {
             Some(before) => {
                 RollingBucket::next_sliding(self.bucket, roll, self.committed(), before + abandoned, clock)
@@ -199,7 +204,7 @@ impl LedgerAccount {
         let spent = self.totals.settled(&self.holders);
         if let Some(bucket) = &mut self.bucket {
             bucket.total = bucket.total.max(spent);
-            self.recent.0 = None;
+            self.recent = None;
         }
     }
 
@@ -216,7 +221,7 @@ impl LedgerAccount {
     fn committed(&self) -> u128 {
         let out = self.totals.granted.saturating_sub(self.totals.returned) + self.unreceived();
         let InheritedAmounts { spent, held, .. } = self.inherited();
-        out.saturating_add(self.totals.overrun + u128::from(held.0) + u128::from(self.carried.0.0))
+        out.saturating_add(self.totals.overrun + u128::from(held.0) + u128::from(self.carried.0))
             .saturating_add_signed(self.totals.corrected + spent)
     }
 
@@ -240,7 +245,7 @@ impl LedgerAccount {
     pub(super) fn restart_bucket(&mut self, roll: RollingLimit, used: Amount, clock: LogMs) {
         let mut bucket = RollingBucket::next(None, roll, self.totals.settled(&self.holders), clock);
         bucket.total -= u128::from(used.0.min(roll.bucket()));
-        (self.bucket, self.recent.0) = (Some(bucket), None);
+        (self.bucket, self.recent) = (Some(bucket), None);
     }
 
     /// Known spending: amounts settled at edges, crash charges, overruns, unsettled and written-off credit,
@@ -253,7 +258,7 @@ impl LedgerAccount {
     /// The spending that edges have reported, without corrections, write-offs, unsettled credit or inherited amounts.
     pub(super) fn usage(&self) -> Amount {
         saturating_amount(self.totals.settled(&self.holders) - self.totals.unsettled)
-            .saturating_add(self.carried.0)
+            .saturating_add(self.carried)
     }
 
     /// The unspent credit of dropped leases.
@@ -262,7 +267,7 @@ impl LedgerAccount {
     }
 
     fn own_spending(&self) -> u128 {
-        self.totals.spent(&self.holders) + u128::from(self.carried.0.0) - self.reserved()
+        self.totals.spent(&self.holders) + u128::from(self.carried.0) - self.reserved()
     }
 
     /// Adds to a holder's grant, and returns its lease if it has one. The caller must stay within [`Self::pool`].

@@ -47,7 +47,7 @@ impl Ledger {
         let mut compaction = self.compaction.take().unwrap_or_else(|| Box::new(self.indexed()));
         self.prune_index(&mut compaction);
         let (unleased, removed) = self.next_candidates(&mut compaction.next_account);
-        *self.compaction = Some(compaction);
+        self.compaction = Some(compaction);
         for (id, slot) in unleased {
             if let Some(of) = self.budgets.get_mut(&id) {
                 of.compact_user(slot, self.now, clock);
@@ -58,7 +58,7 @@ impl Ledger {
 
     /// Adds a lease to the index.
     pub(super) fn index_lease(&mut self, holder_id: &HolderId, account: BudgetId, window: WindowId) {
-        if let Some(compaction) = &mut *self.compaction {
+        if let Some(compaction) = &mut self.compaction {
             compaction.leases.insert((holder_id.clone(), (account.budget(), (account.user(), window))), ());
         }
     }
@@ -70,7 +70,7 @@ impl Ledger {
     /// Removes a holder from the index, and returns the accounts in which it has a lease.
     pub(super) fn take_leased_accounts(&mut self, holder_id: &HolderId) -> Vec<(BudgetId, WindowId)> {
         let mut found: Vec<ScanCursor> = Vec::new();
-        if let Some(compaction) = &mut *self.compaction {
+        if let Some(compaction) = &mut self.compaction {
             found.extend(compaction.accounts_of(holder_id));
             for at in &found {
                 compaction.leases.remove(&(holder_id.clone(), *at));
@@ -90,7 +90,7 @@ impl Ledger {
     }
 
     pub(super) fn note_dropped_incarnation(&mut self, incarnation: Incarnation) {
-        if let Some(compaction) = &mut *self.compaction {
+        if let Some(compaction) = &mut self.compaction {
             compaction.last_dropped = compaction.last_dropped.max(Some(incarnation));
         }
     }

@@ -48,12 +48,12 @@ impl CrashRecord {
 impl Ledger {
     /// The retained crashes, oldest first.
     pub fn crashes(&self) -> impl DoubleEndedIterator<Item = &CrashRecord> {
-        self.crashes.0.iter()
+        self.crashes.iter()
     }
 
     /// Adds a crash receipt to its incarnation's record. Its charges are already booked.
     pub(crate) fn record_crash(&mut self, at: WallMs, of: &IncarnationId, receipt: &Receipt) {
-        let crashes = &mut self.crashes.0;
+        let crashes = &mut self.crashes;
         if !crashes.iter().rev().any(|crash| crash.of == *of) {
             let of = of.clone();
             let charges = SharedMap::new();
@@ -70,7 +70,7 @@ impl Ledger {
 
     /// Evicts the oldest crashes beyond the limits.
     pub(crate) fn trim_crashes(&mut self) {
-        let crashes: &mut VecDeque<CrashRecord> = &mut self.crashes.0;
+        let crashes: &mut VecDeque<CrashRecord> = &mut self.crashes;
         let mut accounts: usize = crashes.iter().map(CrashRecord::accounts).sum();
         while crashes.len() > MAX_CRASHES || (accounts > MAX_CRASH_ACCOUNTS && crashes.len() > 1) {
             accounts -= crashes.pop_front().map_or(0, |oldest| oldest.accounts());
@@ -95,7 +95,7 @@ impl Ledger {
         at: WallMs,
         of: &IncarnationId,
     ) -> Result<Vec<DecisionEntry>, DecisionError> {
-        let crash = self.crashes.0.iter_mut().find(|crash| crash.of == *of);
+        let crash = self.crashes.iter_mut().find(|crash| crash.of == *of);
         let crash = crash.ok_or_else(|| DecisionError::NoIncarnation(of.edge.clone(), of.incarnation))?;
         let charges = std::mem::take(&mut crash.charges);
         let charged_at = crash.at;

@@ -66,32 +66,32 @@ pub enum DecisionKind {
         credit: bool,
     },
     /// Refunds this incarnation's crash charges to every account.
-    RefundCrash(Only<2, IncarnationId>),
+    RefundCrash(#[serde(with = "Only::<2>")] IncarnationId),
     /// Like `Lost` for an edge and an incarnation, but the credit stays reserved and does not count as spent.
-    Reserve(Only<5, (Name, Option<Incarnation>)>),
+    Reserve(#[serde(with = "Only::<5>")] (Name, Option<Incarnation>)),
     /// Corrects every account that a model's requests were charged to at a wrong price.
-    Reprice(Only<5, Box<Repricing>>),
+    Reprice(#[serde(with = "Only::<5>")] Box<Repricing>),
 }
 
 impl DecisionKind {
     /// The decision as the ledger retains it: a repricing without its accounts and rows.
     #[must_use]
     pub fn recorded(&self) -> Self {
-        let Self::Reprice(Only(whole)) = self else { return self.clone() };
-        Self::Reprice(Only(Box::new(Repricing {
+        let Self::Reprice(whole) = self else { return self.clone() };
+        Self::Reprice(Box::new(Repricing {
             model: whole.model.clone(),
             terms: whole.terms.clone(),
             amount: whole.amount,
             accounts: AccountChanges::new(),
             rows: Vec::new(),
-        })))
+        }))
     }
 
     /// The edge that the decision declares lost.
     #[must_use]
     pub const fn lost_edge(&self) -> Option<&Name> {
         match self {
-            Self::Lost { edge, .. } | Self::Reserve(Only((edge, _))) => Some(edge),
+            Self::Lost { edge, .. } | Self::Reserve((edge, _)) => Some(edge),
             _other => None,
         }
     }
@@ -202,7 +202,7 @@ impl Ledger {
                     account.write_off(holder_id, *refund)
                 })?
             }
-            DecisionKind::Reserve(Only((edge, incarnation))) => {
+            DecisionKind::Reserve((edge, incarnation)) => {
                 self.mark_lost(edge, *incarnation, |account, holder_id| {
                     let lease = account.holders.get(holder_id).filter(|lease| !lease.lost);
                     lease.map_or(Amount::ZERO, Lease::unspent)
@@ -214,8 +214,8 @@ impl Ledger {
             DecisionKind::CorrectUser { budget, user, window, amount, credit } => {
                 vec![self.correct(open_at, (budget, Some(*user)), *window, *amount, *credit)?]
             }
-            DecisionKind::RefundCrash(Only(of)) => self.refund_crash(at, of)?,
-            DecisionKind::Reprice(Only(repricing)) => self.adjust(open_at, &repricing.accounts),
+            DecisionKind::RefundCrash(of) => self.refund_crash(at, of)?,
+            DecisionKind::Reprice(repricing) => self.adjust(open_at, &repricing.accounts),
         };
         let decision = Decision { kind: decision.kind.recorded(), ..decision.clone() };
         let decided = DecisionRecord { at: self.now.max(at), decision, rows };

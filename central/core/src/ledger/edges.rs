@@ -22,9 +22,11 @@ pub(super) struct EdgeIncarnations {
     /// Incarnations that are not closed. Any other was closed or never existed.
     open: BTreeMap<Incarnation, OpenIncarnation>,
     /// The edge has expired. Its current incarnation gets no grants until it registers again.
-    pub(super) expired: base::Since<3, bool>,
+    #[serde(with = "base::Since::<3>")]
+    pub(super) expired: bool,
     /// The log clock since which none of its incarnations may spend.
-    inactive_since: base::Since<3, Option<LogMs>>,
+    #[serde(default, with = "base::Since::<3>")]
+    inactive_since: Option<LogMs>,
 }
 
 /// Ledger state of an incarnation that may still send receipts or a final report.
@@ -39,9 +41,11 @@ struct OpenIncarnation {
     /// ignored.
     last_eviction: u64,
     /// The log clock since which it may not spend.
-    inactive_since: base::Since<3, Option<LogMs>>,
+    #[serde(default, with = "base::Since::<3>")]
+    inactive_since: Option<LogMs>,
     /// Number of applied transfers.
-    transfers: base::Since<4, u64>,
+    #[serde(with = "base::Since::<4>")]
+    transfers: u64,
 }
 
 impl EdgeIncarnations {
@@ -64,9 +68,9 @@ impl EdgeIncarnations {
             self.superseded_boots.drain(..over);
         }
         self.boot = boot;
-        (*self.expired, *self.inactive_since) = (false, None);
+        (self.expired, self.inactive_since) = (false, None);
         if let Some(spool) = self.open.get_mut(&self.current) {
-            *spool.inactive_since = None;
+            spool.inactive_since = None;
         }
         if !(self.may_spend(self.current) && (same || resumes)) {
             self.begin_above(resume.max(last).unwrap_or_default());
@@ -82,7 +86,7 @@ impl EdgeIncarnations {
     /// Whether grants may go to this incarnation.
     pub(super) fn may_spend(&self, incarnation: Incarnation) -> bool {
         let spool = self.open.get(&incarnation);
-        !*self.expired
+        !self.expired
             && incarnation == self.current
             && spool.is_some_and(|spool| spool.final_report.is_none() && !spool.lost)
     }
@@ -124,7 +128,7 @@ impl EdgeIncarnations {
 
     /// Whether every incarnation is closed or lost, or the edge has expired.
     pub(super) fn is_settled(&self) -> bool {
-        *self.expired || self.open.values().all(|spool| spool.lost)
+        self.expired || self.open.values().all(|spool| spool.lost)
     }
 
     /// Marks as lost the open incarnations after `last`, the newest one on the edge's disk, except the current one.
@@ -149,7 +153,7 @@ impl EdgeIncarnations {
 
     /// The open incarnations that may not spend, each after the time since when.
     pub(super) fn inactive(&self) -> impl Iterator<Item = (LogMs, Incarnation)> {
-        self.open.iter().filter_map(|(incarnation, spool)| Some((spool.inactive_since.0?, *incarnation)))
+        self.open.iter().filter_map(|(incarnation, spool)| Some((spool.inactive_since?, *incarnation)))
     }
 
     /// Whether an incarnation that is not lost may still have receipts, and has not been active since `clock`.
@@ -161,7 +165,7 @@ impl EdgeIncarnations {
 
     /// The log clock since which an open incarnation may not spend, once that has been noted.
     pub(super) fn inactive_since(&self, incarnation: Incarnation) -> Option<LogMs> {
-        self.open.get(&incarnation)?.inactive_since.0
+        self.open.get(&incarnation)?.inactive_since
     }
 
     /// Closes an incarnation without its final report.
@@ -191,7 +195,7 @@ impl EdgeIncarnations {
                 spool.next = spool.next.max(*acked);
                 // The counters that the edge reports include all its transfers.
                 if base::Feature::CreditTransfers.exists_at(level) {
-                    *spool.transfers = u64::MAX;
+                    spool.transfers = u64::MAX;
                 }
                 self.current = self.current.max(*incarnation);
             }
@@ -234,14 +238,14 @@ impl EdgeIncarnations {
     }
 
     pub(super) fn transfers(&self, incarnation: Incarnation) -> u64 {
-        self.open.get(&incarnation).map_or(0, |spool| spool.transfers.0)
+        self.open.get(&incarnation).map_or(0, |spool| spool.transfers)
     }
 
     /// Accepts the transfers before position `end`. Returns the position of the first that is new.
     pub(super) fn advance_transfers(&mut self, incarnation: Incarnation, end: u64) -> u64 {
         let Some(spool) = self.open.get_mut(&incarnation) else { return end };
-        let known = spool.transfers.0;
-        *spool.transfers = known.max(end);
+        let known = spool.transfers;
+        spool.transfers = known.max(end);
         known
     }
 

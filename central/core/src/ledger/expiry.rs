@@ -47,7 +47,7 @@ impl Ledger {
     /// Reserves an edge's credit until it registers again.
     pub(crate) fn expire(&mut self, edge: &Name) {
         let Some(of) = self.edges.get_mut(edge) else { return };
-        *of.expired = true;
+        of.expired = true;
         if base::mutant!(ExpiredCreditGranted) {
             let holder_id = HolderId::new(edge, of.current());
             for account in self.budgets.values_mut().flat_map(|of| of.accounts.values_mut()) {

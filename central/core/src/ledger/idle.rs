@@ -36,7 +36,7 @@ pub(super) struct IdleUser {
 impl IdleUser {
     fn account(self) -> LedgerAccount {
         let mut account = LedgerAccount::default();
-        *account.carried = self.spent;
+        account.carried = self.spent;
         (account.totals.granted, account.totals.unsettled) = (self.reserved.0.into(), self.reserved.0.into());
         account
     }
@@ -69,7 +69,7 @@ impl BudgetAccounts {
         let restored: Vec<_> = self.idle_accounts(user).collect();
         for (window, account) in restored {
             if let Some(shared) = self.accounts.get_mut(&(0, window))
-                && let Some(idle) = &mut *shared.idle
+                && let Some(idle) = &mut shared.idle
                 && let Some(found) = idle.users.remove(&user)
             {
                 idle.spent -= u128::from(found.spent.0);

@@ -52,7 +52,7 @@ impl Ledger {
     /// The edges that must report, or be declared lost, before strict budgets grant credit again.
     #[must_use]
     pub const fn awaited_edges(&self) -> &BTreeSet<Name> {
-        &self.recovery.0.awaited
+        &self.recovery.awaited
     }
 
     /// The era in which a log entry was applied.
@@ -103,7 +103,7 @@ impl Ledger {
         for account in self.budgets.values_mut().flat_map(|of| of.accounts.values_mut()) {
             account.forget_unreported_givers();
         }
-        let recovery = &mut self.recovery.0;
+        let recovery = &mut self.recovery;
         recovery.starts.push_back(start);
         if recovery.starts.len() > MAX_ERAS {
             recovery.starts.pop_front();

@@ -263,7 +263,7 @@ fn row(
         balanced: totals.granted.checked_sub(totals.returned) == Some(parts),
     };
     account.show_transit(&mut row);
-    if let Some(idle) = &*account.idle {
+    if let Some(idle) = &account.idle {
         row.set_idle_users(idle, &budget_accounts.budget);
     }
     row

@@ -249,7 +249,7 @@ fn a_user_with_a_limit_of_their_own_is_granted_exactly_that() {
     let mut ledger = ledger_with(10, Window::Total);
     ledger.set_budget(&Budget {
         scope: BudgetScope::EachUser("acme".parse().unwrap(), None),
-        user_limits: base::Since([(base::UserHash(2), Amount(25)), (base::UserHash(3), Amount(4))].into()),
+        user_limits: [(base::UserHash(2), Amount(25)), (base::UserHash(3), Amount(4))].into(),
         ..budget(10, Window::Total)
     });
     for (user, limit) in [(1, 10), (2, 25), (3, 4)] {
@@ -414,8 +414,8 @@ pub(super) fn budget(limit: u64, window: Window) -> Budget {
         mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
-        credit: base::Since::default(),
-        user_limits: base::Since::default(),
+        credit: Default::default(),
+        user_limits: Default::default(),
     }
 }
 
@@ -478,9 +478,9 @@ pub(super) fn batch(first: u64, charges: &[(u64, u64)]) -> ReceiptBatch {
         attempts: 1,
         usage: Usage::default(),
         estimated: false,
-        tenant_generation: base::Since(0),
-        requested_model: base::Since(None),
-        routing: base::Since::default(),
+        tenant_generation: 0,
+        requested_model: None,
+        routing: Default::default(),
         price_from: None,
         cost: NanoUsd(0),
         outcome: Outcome::Complete,

@@ -3,7 +3,7 @@
 //! The giver's side is a return that adds to the account's credit in transit, and the receiver's side is a grant that
 //! takes from it. Neither frees credit, whichever comes first and whether or not the other ever comes.
 
-use base::{Amount, Name, Since};
+use base::{Amount, Name};
 use serde::{Deserialize, Serialize};
 use wire::ledger::CreditGrants;
 use wire::transfers::{Transfer, TransferBatch, TransferSide};
@@ -33,7 +33,7 @@ impl Ledger {
         for (_position, transfer) in (first..end).zip(transfers).filter(|(position, _)| *position >= known) {
             self.apply_transfer(&holder_id, transfer, clock);
         }
-        Some(CreditGrants { era, incarnation, rows: Vec::new(), transfers: Since(end) })
+        Some(CreditGrants { era, incarnation, rows: Vec::new(), transfers: end })
     }
 
     fn apply_transfer(&mut self, holder_id: &HolderId, transfer: &Transfer, clock: LogMs) {
@@ -105,7 +105,7 @@ impl LedgerAccount {
 
     fn add_in_transit(&mut self, more: i128, changed: LogMs) {
         let amount = self.in_transit.as_ref().map_or(0, |transit| transit.amount) + more;
-        *self.in_transit = (amount != 0).then(|| Box::new(CreditInTransit { amount, changed }));
+        self.in_transit = (amount != 0).then(|| Box::new(CreditInTransit { amount, changed }));
     }
 }
 
@@ -184,6 +184,6 @@ mod tests {
     fn tell(ledger: &mut Ledger, (edge, side): (&str, TransferSide)) {
         let transfers = vec![Transfer { budget: BUDGET, window: WindowId(0), amount: Amount(40), side }];
         let batch = TransferBatch { era: Era(0), incarnation: Incarnation(1), first: 0, transfers };
-        assert_eq!(ledger.transfers(LogMs(0), &name(edge), &batch).unwrap().transfers, Since(1));
+        assert_eq!(ledger.transfers(LogMs(0), &name(edge), &batch).unwrap().transfers, 1);
     }
 }

@@ -100,7 +100,7 @@ impl Ledger {
             }
         }
         if let Some(of) = self.budgets.get_mut(&new.id) {
-            *of.versions = BudgetVersions { earlier, successor: None };
+            of.versions = BudgetVersions { earlier, successor: None };
         }
         for user in users {
             if let Window::Rolling { seconds } = new.window {
@@ -128,9 +128,9 @@ impl Ledger {
         let amounts = self.inherited(newest, slot);
         let of = self.accounts_of(id).filter(|of| of.has_capacity(slot))?;
         if amounts != InheritedAmounts::default() {
-            *of.accounts.get_or_insert_default(&slot).inherited = Some(Box::new(amounts));
+            of.accounts.get_or_insert_default(&slot).inherited = Some(Box::new(amounts));
         } else {
-            *of.accounts.get_mut(&slot)?.inherited = None;
+            of.accounts.get_mut(&slot)?.inherited = None;
         }
         Some(id)
     }

@@ -5,7 +5,7 @@
 
 use std::borrow::Borrow;
 
-use base::{Only, SharedMap, TenantName};
+use base::{SharedMap, TenantName};
 use serde_json::Value;
 use wire::catalog::{Catalog, ObjectId, ObjectKind, Owner};
 
@@ -100,29 +100,27 @@ fn entries<'a>(
                 .skip_while(move |one| one.name.as_str() == after)
                 .map(move |one| (ObjectId::Budget(one.name.clone()), tenant_of_budget(catalog, one))),
         ),
-        ObjectKind::Issuer => Box::new(
-            named(&catalog.issuers.0, query).map(|one| (ObjectId::Issuer(Only(one.name.clone())), None)),
-        ),
-        ObjectKind::Region => Box::new(
-            named(&catalog.regions.0, query).map(|one| (ObjectId::Region(Only(one.name.clone())), None)),
-        ),
+        ObjectKind::Issuer => {
+            Box::new(named(&catalog.issuers, query).map(|one| (ObjectId::Issuer(one.name.clone()), None)))
+        }
+        ObjectKind::Region => {
+            Box::new(named(&catalog.regions, query).map(|one| (ObjectId::Region(one.name.clone()), None)))
+        }
         ObjectKind::Guardrail => Box::new(
-            named(&catalog.guardrails.0, query)
-                .map(|one| (ObjectId::Guardrail(Only(one.name.clone())), None)),
+            named(&catalog.guardrails, query).map(|one| (ObjectId::Guardrail(one.name.clone()), None)),
         ),
-        ObjectKind::Prompt => Box::new(
-            named(&catalog.prompts.0, query).map(|one| (ObjectId::Prompt(Only(one.name.clone())), None)),
-        ),
-        ObjectKind::DnsZone => Box::new(
-            named(&catalog.dns_zones.0, query).map(|one| (ObjectId::DnsZone(Only(one.name.clone())), None)),
-        ),
+        ObjectKind::Prompt => {
+            Box::new(named(&catalog.prompts, query).map(|one| (ObjectId::Prompt(one.name.clone()), None)))
+        }
+        ObjectKind::DnsZone => {
+            Box::new(named(&catalog.dns_zones, query).map(|one| (ObjectId::DnsZone(one.name.clone()), None)))
+        }
         ObjectKind::Integration => Box::new(
-            named(&catalog.integrations.0, query)
-                .map(|one| (ObjectId::Integration(Only(one.name.clone())), None)),
+            named(&catalog.integrations, query).map(|one| (ObjectId::Integration(one.name.clone()), None)),
         ),
         ObjectKind::RoleBinding => Box::new(
-            named(&catalog.role_bindings.0, query)
-                .map(|one| (ObjectId::RoleBinding(Only(one.name.clone())), one.tenant.as_ref())),
+            named(&catalog.role_bindings, query)
+                .map(|one| (ObjectId::RoleBinding(one.name.clone()), one.tenant.as_ref())),
         ),
     }
 }

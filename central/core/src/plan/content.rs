@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use base::{Name, Only};
+use base::Name;
 use guardrails::{RuleError, RuleSet, RuleSpec, SpecError};
 use wire::catalog::guardrail::RuleDetector;
 use wire::catalog::policy::CallerPolicy;
@@ -20,12 +20,12 @@ const MAX_GUARDRAILS: usize = 4_096;
 
 /// The errors of the guardrails and prompts that are new or changed in `next`.
 pub(super) fn problems(current: &Catalog, next: &Catalog) -> Vec<CatalogProblem> {
-    let changed = current.guardrails.0.diff(&next.guardrails.0).filter_map(|guardrail| guardrail.new);
+    let changed = current.guardrails.diff(&next.guardrails).filter_map(|guardrail| guardrail.new);
     if next.guardrails.len() > MAX_GUARDRAILS {
         let message = format!("a mesh may have {MAX_GUARDRAILS} guardrails; remove unused ones");
         return changed.take(1).map(|one| problem(one, "name".to_owned(), message.clone())).collect();
     }
-    let prompts = current.prompts.0.diff(&next.prompts.0).filter_map(|prompt| prompt.old.zip(prompt.new));
+    let prompts = current.prompts.diff(&next.prompts).filter_map(|prompt| prompt.old.zip(prompt.new));
     changed
         .flat_map(compile_errors)
         .chain(prompts.filter_map(|(old, new)| rewritten_version(old, new)))
@@ -33,7 +33,7 @@ pub(super) fn problems(current: &Catalog, next: &Catalog) -> Vec<CatalogProblem>
 }
 
 fn problem(guardrail: &Guardrail, field: String, message: String) -> CatalogProblem {
-    CatalogProblem { object: ObjectId::Guardrail(Only(guardrail.name.clone())), field, message }
+    CatalogProblem { object: ObjectId::Guardrail(guardrail.name.clone()), field, message }
 }
 
 fn compile_errors(guardrail: &Guardrail) -> Vec<CatalogProblem> {
@@ -54,8 +54,8 @@ fn compile_errors(guardrail: &Guardrail) -> Vec<CatalogProblem> {
 /// Keeps the later versions of each prompt that an older file or epoch lacks, newest first and within a prompt's limits.
 /// The newest is always kept, because it tells which numbers have been used.
 pub(crate) fn keep_newest_versions(next: &mut Catalog, current: &Catalog) {
-    let prompts = next.prompts.0.clone();
-    for (old, new) in current.prompts.0.diff(&prompts).filter_map(|prompt| prompt.old.zip(prompt.new)) {
+    let prompts = next.prompts.clone();
+    for (old, new) in current.prompts.diff(&prompts).filter_map(|prompt| prompt.old.zip(prompt.new)) {
         let is_later = |number: &u32| new.versions.keys().all(|given| given < number);
         let later = old.versions.iter().rev().take_while(|(number, _text)| is_later(number));
         for (index, (number, text)) in later.enumerate() {
@@ -96,7 +96,7 @@ fn rewritten_version(old: &Prompt, new: &Prompt) -> Option<CatalogProblem> {
     let free = u64::from(newest) + 1;
     let message =
         format!("versions up to {newest} are published and cannot change; add the text as version {free}");
-    Some(CatalogProblem { object: ObjectId::Prompt(Only(new.name.clone())), field, message })
+    Some(CatalogProblem { object: ObjectId::Prompt(new.name.clone()), field, message })
 }
 
 /// The warnings for a new or changed object.

@@ -58,7 +58,7 @@ pub(crate) fn forbidden_tools(tenant: &Tenant) -> impl Iterator<Item = ProviderT
     let steering = &tenant.steering;
     let has_residency =
         steering.countries.values().chain([&steering.residency]).any(|one| one.regions().is_some());
-    ProviderTool::ALL.into_iter().filter(move |tool| match &tenant.policy.provider_tools.0 {
+    ProviderTool::ALL.into_iter().filter(move |tool| match &tenant.policy.provider_tools {
         Some(allowed) => !allowed.contains(tool),
         None => !tool.is_allowed_by_default(has_residency, tenant.policy.caller.mcp.is_some()),
     })

@@ -54,8 +54,8 @@ fn fill_unlisted_prices(next: &mut Catalog, current: &Catalog) {
         if let Some(provider) = next.providers.get_mut(changed.key)
             && provider.default_prices.unlisted.is_none()
         {
-            provider.default_prices.unlisted.0 = match changed.old {
-                Some(old) => old.default_prices.unlisted.0.clone(),
+            provider.default_prices.unlisted = match changed.old {
+                Some(old) => old.default_prices.unlisted.clone(),
                 None => prices.of(provider),
             };
         }
@@ -146,7 +146,7 @@ fn fill_regions(model: &mut Model, old: Option<&Model>, context: &PlanContext) {
 
 /// Replaces a model's stored facts, and returns the former ones.
 fn store(model: &mut Model, facts: Option<StoredFacts>) -> Option<Arc<StoredFacts>> {
-    let stored = &mut Arc::make_mut(&mut model.policy.0).registry.catalogue.0.stored;
+    let stored = &mut Arc::make_mut(&mut model.policy).registry.catalogue.stored;
     std::mem::replace(stored, facts.map(Arc::new))
 }
 

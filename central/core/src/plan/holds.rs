@@ -58,7 +58,7 @@ fn smallest(next: &Catalog) -> Vec<Budget> {
 
 fn class(budget: &Budget) -> BudgetClass {
     let models = match &budget.scope {
-        BudgetScope::Model(_, name) | BudgetScope::KeyModel(base::Only((_, name))) => {
+        BudgetScope::Model(_, name) | BudgetScope::KeyModel((_, name)) => {
             Some(BudgetScope::Model(None, name.clone()))
         }
         BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Shadow(_) => {

@@ -95,11 +95,11 @@ const fn token_rates(of: &Rates) -> [Option<NanoUsd>; 9] {
         Some(of.output),
         of.cached_input,
         of.cache_write,
-        of.cache_write_1h.0,
+        of.cache_write_1h,
         of.audio_input,
         of.reasoning,
         of.audio_output,
-        of.image_output.0,
+        of.image_output,
     ]
 }
 

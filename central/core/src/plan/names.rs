@@ -31,7 +31,7 @@ pub(super) fn keep(next: &mut Catalog, current: &Catalog) {
             && is_taken
             && before.undated(&name).is_none()
             && let Some(model) = next.models.get_mut(&old.name).filter(|model| model.has_short_names())
-            && let Some(stored) = &mut Arc::make_mut(&mut model.policy.0).registry.catalogue.0.stored
+            && let Some(stored) = &mut Arc::make_mut(&mut model.policy).registry.catalogue.stored
         {
             Arc::make_mut(stored).kept.insert(name);
         }

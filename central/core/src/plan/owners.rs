@@ -54,7 +54,7 @@ pub(super) fn unlist_retired_models(
         let listed = match &mut object {
             CatalogObject::Key(key) => key.models.as_mut(),
             CatalogObject::App(app) => {
-                app.personal_keys.0.as_mut().map(|terms| &mut std::sync::Arc::make_mut(terms).models)
+                app.personal_keys.as_mut().map(|terms| &mut std::sync::Arc::make_mut(terms).models)
             }
             _other => None,
         };

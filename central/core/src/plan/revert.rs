@@ -1,6 +1,6 @@
 //! Plans the rollback of one epoch's change or of one object. Everything else keeps its current version.
 
-use base::{Epoch, Only};
+use base::Epoch;
 use serde_json::{Map, Value};
 use wire::catalog::{Catalog, Change, ObjectId, ObjectKind};
 
@@ -46,7 +46,7 @@ impl RollbackScope {
 }
 
 fn webhook(url: &CredentialId) -> ObjectId {
-    ObjectId::Integration(Only(url.key.clone()))
+    ObjectId::Integration(url.key.clone())
 }
 
 /// A partial rollback is not possible.

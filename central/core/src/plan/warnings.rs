@@ -23,7 +23,7 @@ impl WarningCache {
     fn models_of(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
         let models = match &budget.scope {
             _rate if budget.is_provider_rate() => return None,
-            BudgetScope::Model(_, name) | BudgetScope::KeyModel(base::Only((_, name))) => {
+            BudgetScope::Model(_, name) | BudgetScope::KeyModel((_, name)) => {
                 Some(BudgetScope::Model(None, name.clone()))
             }
             BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Shadow(_) => {
@@ -201,12 +201,12 @@ fn models_of(budget: &Budget, next: &Catalog) -> Option<String> {
 /// Whether a budget pays for some calls that the model serves.
 pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
     match &budget.scope {
-        BudgetScope::Model(_, name) | BudgetScope::KeyModel(base::Only((_, name))) => {
+        BudgetScope::Model(_, name) | BudgetScope::KeyModel((_, name)) => {
             *name == model.name
                 || (name.is_pattern() && next.models.get(name).is_some_and(|of| of.is_refined_by(model)))
                 || next.groups.get(name).is_some_and(|group| group.models.contains(&model.name))
         }
-        BudgetScope::Shadow(name) => name.0 == model.name,
+        BudgetScope::Shadow(name) => *name == model.name,
         BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
             model.provider.as_ref() == Some(provider)
         }

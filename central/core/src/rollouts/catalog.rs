@@ -48,7 +48,7 @@ fn replace_all(catalog: &mut Catalog, baseline: &ModelName, rollouts: Vec<Arc<Ca
     if catalog.models.get(baseline).is_some_and(|model| model.policy.rollouts != rollouts)
         && let Some(model) = catalog.models.get_mut(baseline)
     {
-        Arc::make_mut(&mut model.policy.0).rollouts = rollouts;
+        Arc::make_mut(&mut model.policy).rollouts = rollouts;
     }
 }
 

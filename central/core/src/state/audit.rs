@@ -22,7 +22,7 @@ impl ReplicatedState {
     /// The replicated part of the audit log.
     #[must_use]
     pub const fn audit(&self) -> &AuditState {
-        &self.audit.0
+        &self.audit
     }
 
     /// The audit log's extent.
@@ -68,7 +68,7 @@ impl ReplicatedState {
         let mut subject = self.audit_subject(command, context.is_some());
         let catalog = self.shared_catalog();
         let identities =
-            matches!(command, Command::Identity(_) | Command::Recover(_)).then(|| self.identities.0.clone());
+            matches!(command, Command::Identity(_) | Command::Recover(_)).then(|| self.identities.clone());
         let reply = self.apply_command(now, command, effects);
         // Nodes of the first release keep no audit log; all members must reach the same state.
         if self.level() == FIRST_LEVEL || matches!(reply, CommandReply::Refused(_) | CommandReply::Superseded)
@@ -76,7 +76,7 @@ impl ReplicatedState {
             return reply;
         }
         self.history.attribute(catalog.epoch, context);
-        subject.is_change |= identities.is_some_and(|before| before != self.identities.0);
+        subject.is_change |= identities.is_some_and(|before| before != self.identities);
         // A fetch that finds the same keys changes only their time.
         let is_confirmation = matches!(command, Command::KeySetFetched(_)) && !subject.is_change;
         let has_new_catalog = !is_confirmation && !Arc::ptr_eq(&catalog, self.catalog.shared());
@@ -85,11 +85,11 @@ impl ReplicatedState {
             let author =
                 context.filter(|_| !matches!(command, Command::Rollback { .. } | Command::Revert(_)));
             let level = self.level();
-            self.imposed.0.follow(&catalog, &self.catalog, author.map(|context| &context.actor), level);
+            self.imposed.follow(&catalog, &self.catalog, author.map(|context| &context.actor), level);
         }
         let before = records.len();
         if let Command::Audit(audit) = command
-            && let AuditCommand::Record(events) = &*audit.0
+            && let AuditCommand::Record(events) = &**audit
         {
             for event in events {
                 let record = self.new_record(now.stamp.revision, now.at, event.clone());

@@ -1,6 +1,6 @@
 //! Decides whether the credential of an admin API's caller may be used, and whom a certificate identifies.
 
-use base::{Feature, KeyHash, Name, Only, Role, WallMs};
+use base::{Feature, KeyHash, Name, Role, WallMs};
 use wire::catalog::{Catalog, RoleBinding};
 use wire::identity::machine_of_node;
 
@@ -12,7 +12,7 @@ impl ReplicatedState {
     /// The facts about the sources of credentials.
     #[must_use]
     pub const fn sources(&self) -> &Sources {
-        &self.sources.0
+        &self.sources
     }
 
     /// The holder of an operator's certificate.
@@ -23,7 +23,7 @@ impl ReplicatedState {
         if !self.supports(Feature::CredentialSources) || is_first || is_of_machine {
             Principal::Certificate(name.clone())
         } else {
-            Principal::BoundCertificate(Only(name.clone()))
+            Principal::BoundCertificate(name.clone())
         }
     }
 
@@ -45,11 +45,11 @@ impl ReplicatedState {
     /// The link or session with this hash, if it and the credential that it came from may be used now.
     #[must_use]
     pub fn console_credential(&self, hash: &KeyHash, now: WallMs) -> Option<&ConsoleCredential> {
-        let credential = self.console_sessions.0.get(hash, now)?;
+        let credential = self.console_sessions.get(hash, now)?;
         let has_source = match (&credential.principal, &credential.source) {
             (Principal::Token(_), source) => self.usable_admin_token(source.as_ref()?, now).is_ok(),
             (Principal::Key(name), source) => self.catalog().keys.get(name)?.accepts(source.as_ref()?, now),
-            (Principal::User { .. }, Some(session)) => self.console_sessions.0.get(session, now).is_some(),
+            (Principal::User { .. }, Some(session)) => self.console_sessions.get(session, now).is_some(),
             _without_secret => true,
         };
         (has_source && !self.is_barred(&credential.principal)).then_some(credential)
@@ -79,10 +79,10 @@ impl ReplicatedState {
     #[must_use]
     pub fn is_barred(&self, principal: &Principal) -> bool {
         match principal {
-            Principal::Certificate(name) | Principal::BoundCertificate(Only(name)) => {
+            Principal::Certificate(name) | Principal::BoundCertificate(name) => {
                 self.identities.revocation(Role::Operator, name).is_some()
             }
-            Principal::Member(Only(name)) => !self.is_member(name),
+            Principal::Member(name) => !self.is_member(name),
             Principal::User { issuer, subject, .. } => {
                 // A token need not have the address that an earlier sign-in showed.
                 let known = self.last_sign_in(principal).and_then(Principal::email);
@@ -111,7 +111,7 @@ impl ReplicatedState {
         if !self.supports(Feature::CredentialSources) {
             return errors;
         }
-        for changed in self.catalog.role_bindings.diff(&next.role_bindings.0) {
+        for changed in self.catalog.role_bindings.diff(&next.role_bindings) {
             let Some(binding) = changed.new else { continue };
             let is_same = |old: &&RoleBinding| Grant::of(old) == Grant::of(binding);
             let known = changed.old.filter(is_same).map(|old| old.tokens.as_slice()).unwrap_or_default();

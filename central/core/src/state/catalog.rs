@@ -6,7 +6,7 @@ mod rename;
 use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
-use base::{Code, Epoch, Feature, ModelName, Only, RegionName};
+use base::{Code, Epoch, Feature, ModelName, RegionName};
 use wire::catalog::{Catalog, Change, Replica, SecretIssue, Tenant, TenantSteering};
 use wire::registration::RegistrationRefusal;
 
@@ -389,8 +389,8 @@ impl ReplicatedState {
             note: author.note,
             forward: Arc::new(forward.clone()),
             back: next.changes_to(&self.catalog),
-            kind: base::Since::default(),
-            replaced_urls: base::Since(replaced_urls),
+            kind: Default::default(),
+            replaced_urls: replaced_urls,
         };
         self.history.push(record, self.level());
         self.revoked = self.remembered(&next);
@@ -460,7 +460,7 @@ impl ReplicatedState {
         command: &RegistrationCommand,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
-        let refused = |refusal| CommandReply::Refused(CommandRejection::Registration(Only(refusal)));
+        let refused = |refusal| CommandReply::Refused(CommandRejection::Registration(refusal));
         // An attached edge takes only one change per stamp, and the commands of a batch share theirs.
         if self.catalog_stamp == now.stamp {
             return CommandReply::Refused(CommandRejection::Conflict {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Amount, BudgetId, Feature, Only, RegionName, RequestId, Unit, WallMs, WindowId};
+use base::{Amount, BudgetId, Feature, RegionName, RequestId, Unit, WallMs, WindowId};
 use wire::attributes::{Attributes, TextSet};
 use wire::catalog::BudgetScope;
 use wire::ledger::{Charge, Receipt, ReceiptKind};
@@ -19,7 +19,7 @@ const SAME_CAUSE_MS: u64 = 3_600_000;
 impl ReplicatedState {
     #[must_use]
     pub const fn corrections(&self) -> &Corrections {
-        &self.corrections.0
+        &self.corrections
     }
 
     /// Refuses a repricing that does not know all earlier ones, or whose rows do not fit.
@@ -28,11 +28,11 @@ impl ReplicatedState {
         now: ApplyTime,
         kind: &DecisionKind,
     ) -> Result<(), DecisionError> {
-        let DecisionKind::Reprice(Only(repricing)) = kind else { return Ok(()) };
+        let DecisionKind::Reprice(repricing) = kind else { return Ok(()) };
         if repricing.terms.number != self.corrections.repricings() {
             return Err(DecisionError::OutdatedRepricing);
         }
-        if !self.corrections.0.make_room(repricing.rows.len(), now.at) {
+        if !self.corrections.make_room(repricing.rows.len(), now.at) {
             return Err(DecisionError::TooManyCorrections);
         }
         Ok(())
@@ -41,10 +41,10 @@ impl ReplicatedState {
     /// Records a decision that has just changed the ledger.
     pub(super) fn record_decision(&mut self, now: ApplyTime, decision: &Decision, entries: &[DecisionEntry]) {
         let (cause, is_credit) = match &decision.kind {
-            DecisionKind::Reprice(Only(repricing)) => {
+            DecisionKind::Reprice(repricing) => {
                 let terms = Some(repricing.terms.clone());
                 let rows = repricing.rows.clone();
-                return self.corrections.0.insert(Correction {
+                return self.corrections.insert(Correction {
                     made: now.at,
                     rows,
                     terms,
@@ -87,14 +87,14 @@ impl ReplicatedState {
         if !self.supports(Feature::Statements) || changes.is_empty() {
             return;
         }
-        let earlier = self.corrections.0.take(&cause, since);
+        let earlier = self.corrections.take(&cause, since);
         let mut correction =
             earlier.unwrap_or_else(|| Correction { cause, made: now.at, ..Correction::default() });
         for (account, amount) in changes {
             add_change(&mut correction.accounts, account, amount.into());
         }
         correction.rows = [1, -1].into_iter().flat_map(|sign| self.rows_of(&correction, sign)).collect();
-        self.corrections.0.insert(correction);
+        self.corrections.insert(correction);
     }
 
     /// The rows for the changes that have this sign.
@@ -165,13 +165,13 @@ impl ReplicatedState {
         receipt.user = receipt.user.filter(|user| user.0 != 0);
         let tenant = self.catalog.tenants.get(&receipt.tenant);
         let app = self.catalog.apps.get(&(receipt.tenant.clone(), receipt.app.clone()));
-        receipt.routing.attributes.0 = Attributes::of_caller([
+        receipt.routing.attributes = Attributes::of_caller([
             tenant.map(|tenant| &tenant.policy.caller),
-            app.and_then(|app| app.policy.0.as_deref()),
-            self.catalog.keys.get(&receipt.key).and_then(|key| key.policy.0.as_deref()),
+            app.and_then(|app| app.policy.as_deref()),
+            self.catalog.keys.get(&receipt.key).and_then(|key| key.policy.as_deref()),
         ]);
         if let Some((name, value)) = self.ledger.scope(budget).and_then(label_of) {
-            receipt.routing.attributes.0.labels = TextSet::from_lines(&format!("{name}={value}"));
+            receipt.routing.attributes.labels = TextSet::from_lines(&format!("{name}={value}"));
         }
         Receipt { charges: Vec::new(), ..receipt }
     }
@@ -179,5 +179,5 @@ impl ReplicatedState {
 
 /// The name and the value of the label by which a budget selects tenants.
 const fn label_of(scope: &BudgetScope) -> Option<&(String, String)> {
-    if let BudgetScope::Tenants(Only(label)) = scope { label.as_ref() } else { None }
+    if let BudgetScope::Tenants(label) = scope { label.as_ref() } else { None }
 }

@@ -77,18 +77,16 @@ impl ReplicatedState {
         match scope.clone() {
             BudgetScope::Tenant(tenant) => Receipt { tenant, ..blank },
             BudgetScope::App(tenant, app) => Receipt { tenant, app, ..blank },
-            BudgetScope::Key(key) | BudgetScope::KeyModel(base::Only((key, _))) => {
-                match self.catalog.keys.get(&key) {
-                    Some(of) => Receipt { tenant: of.tenant.clone(), app: of.app.clone(), key, ..blank },
-                    None => Receipt { key, ..blank },
-                }
-            }
+            BudgetScope::Key(key) | BudgetScope::KeyModel((key, _)) => match self.catalog.keys.get(&key) {
+                Some(of) => Receipt { tenant: of.tenant.clone(), app: of.app.clone(), key, ..blank },
+                None => Receipt { key, ..blank },
+            },
             BudgetScope::Scenario(tenant, scenario) => Receipt { tenant, scenario: Some(scenario), ..blank },
             BudgetScope::Model(tenant, model) => {
                 Receipt { tenant: tenant.unwrap_or(blank.tenant), model: Some(model), ..blank }
             }
             BudgetScope::Tenants(_) => blank,
-            BudgetScope::Shadow(model) => Receipt { model: Some(model.0), ..blank },
+            BudgetScope::Shadow(model) => Receipt { model: Some(model), ..blank },
             BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
                 Receipt { provider: Some(provider), ..blank }
             }

@@ -38,7 +38,7 @@ impl ReplicatedState {
             self.release_registered(now.at, edge, node.region.clone())?;
         }
         let was_listed = !std::mem::replace(&mut node.left, true);
-        *node.expiry = Some(EdgeExpiry { at: now.clock, was_listed });
+        node.expiry = Some(EdgeExpiry { at: now.clock, was_listed });
         effects.push(StateEffect::Lost { edge: edge.clone(), boot: node.boot });
         self.registry.edges.insert(edge.clone(), node);
         self.ledger.expire(edge);
@@ -46,12 +46,12 @@ impl ReplicatedState {
     }
 
     pub(super) fn compact(&mut self, now: ApplyTime, effects: &mut Vec<StateEffect>) {
-        let last = *self.compacted;
+        let last = self.compacted;
         let is_due = |interval: u64| last.is_none_or(|last| last.0 / interval != now.clock.0 / interval);
         if !self.supports(Feature::Expiry) || !is_due(STEP_INTERVAL_MS) {
             return;
         }
-        *self.compacted = Some(now.clock);
+        self.compacted = Some(now.clock);
         self.claims.start_archive();
         self.usage.merge_deleted_keys(&self.catalog);
         for budget in self.ledger.compact(now.clock) {

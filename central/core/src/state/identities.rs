@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use base::{Feature, KeyHash, Name, Only, RegionName, Role, WallMs};
+use base::{Feature, KeyHash, Name, RegionName, Role, WallMs};
 
 use super::{ApplyTime, ReplicatedState};
 use crate::identities::{
@@ -34,7 +34,7 @@ impl ReplicatedState {
     /// The join tokens, names and revocations.
     #[must_use]
     pub const fn identities(&self) -> &Identities {
-        &self.identities.0
+        &self.identities
     }
 
     pub(super) fn change_identities(
@@ -55,18 +55,16 @@ impl ReplicatedState {
                 Ok(false)
             }
             IdentityCommand::Join { token, name, key } => self.join(now.at, *token, name, *key),
-            IdentityCommand::JoinMachine(Only(join)) => self.join_machine(now.at, join),
+            IdentityCommand::JoinMachine(join) => self.join_machine(now.at, join),
             IdentityCommand::Revoke { role, name } => self.revoke_identity(now.at, *role, name),
             IdentityCommand::Deregister { edge, boot } => self.deregister(now.at, edge, *boot),
             IdentityCommand::Release(name) => self.release(now.at, name),
-            IdentityCommand::Expire(Only((edge, registered))) => {
-                self.expire_edge(now, edge, *registered, effects)
-            }
-            IdentityCommand::SetAdminAddress(Only((name, address))) => {
+            IdentityCommand::Expire((edge, registered)) => self.expire_edge(now, edge, *registered, effects),
+            IdentityCommand::SetAdminAddress((name, address)) => {
                 let is_member = self.registry.members.values().any(|member| member.name == *name);
                 match address.clone().filter(|_address| is_member) {
-                    Some(address) => self.identities.admin_addresses.0.insert(name.clone(), address),
-                    None => self.identities.admin_addresses.0.remove(name),
+                    Some(address) => self.identities.admin_addresses.insert(name.clone(), address),
+                    None => self.identities.admin_addresses.remove(name),
                 };
                 Ok(false)
             }
@@ -77,7 +75,7 @@ impl ReplicatedState {
         match changed {
             Ok(true) => self.nodes_changed(now, effects),
             Ok(false) => {}
-            Err(why) => return CommandReply::Refused(CommandRejection::Identity(Only(why))),
+            Err(why) => return CommandReply::Refused(CommandRejection::Identity(why)),
         }
         CommandReply::Done
     }
@@ -143,7 +141,7 @@ impl ReplicatedState {
         let token = self.identities.tokens.get(&hash).ok_or(IdentityRejection::UnknownToken)?.clone();
         let role = token.terms.role;
         let region = token.terms.region.clone();
-        if *token.terms.is_for_machines && role == Role::Central {
+        if token.terms.is_for_machines && role == Role::Central {
             return Err(MachineRejection::MemberToken.into());
         }
         if at >= token.expires() {

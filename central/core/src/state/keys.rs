@@ -17,7 +17,7 @@ impl ReplicatedState {
     /// The restrictions that operators have set on tenants' objects.
     #[must_use]
     pub const fn imposed(&self) -> &crate::access::ImposedRestrictions {
-        &self.imposed.0
+        &self.imposed
     }
 
     /// Other keys cost only the copy of one path in each shared map. The

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{Feature, Name, NodeId, Only, RegionName, Role, WallMs};
+use base::{Feature, Name, NodeId, RegionName, Role, WallMs};
 use wire::control::NodeAddr;
 use wire::identity::{machine_of_node, node_of_machine};
 
@@ -36,7 +36,7 @@ impl ReplicatedState {
     ) -> Result<Option<MachineIdentity>, MachineRejection> {
         let token = self.identities.tokens.get(&join.token).ok_or(MachineRejection::UnknownToken)?;
         let region = token.terms.region.clone();
-        if !*token.terms.is_for_machines {
+        if !token.terms.is_for_machines {
             return Err(MachineRejection::NodeToken(region));
         }
         if let Some(machine) = self.find_machine(token, join) {
@@ -68,7 +68,7 @@ impl ReplicatedState {
             return Ok(false);
         }
         // The copy leaves the state unchanged if a name cannot be recorded.
-        let mut identities = self.identities.0.clone();
+        let mut identities = self.identities.clone();
         let token = identities.tokens.get_mut(&join.token).ok_or(MachineRejection::UnknownToken)?;
         token.used = token.used.saturating_add(1);
         let is_member = token.terms.role == Role::Central;
@@ -80,7 +80,7 @@ impl ReplicatedState {
             identities
                 .record_name(&name, NameRecord { role, region: region.clone(), joined, released: None })?;
         }
-        self.identities.0 = identities;
+        self.identities = identities;
         if let Some(name) = node_of_machine(&machine, Role::Central).filter(|_name| is_member) {
             self.expect_member(JoiningMember { name, region, host: join.host.clone(), since: at });
         }
@@ -90,7 +90,7 @@ impl ReplicatedState {
     /// Assigns an id to a central node, which the leader then adds.
     fn expect_member(&mut self, member: JoiningMember) {
         let registry = &self.registry;
-        let machines = &mut self.identities.0.machines.0;
+        let machines = &mut self.identities.machines;
         let is_used =
             |id| registry.members.contains_key(&NodeId(id)) || registry.joined.contains(&NodeId(id));
         machines.last_id += 1;
@@ -151,12 +151,12 @@ impl ReplicatedState {
             Command::SetMembers(_) => {
                 self.sources.machines.iter().filter(|machine| !self.has_machine(machine)).cloned().collect()
             }
-            Command::Identity(Only(IdentityCommand::Revoke { role, name })) if *role != Role::Operator => {
+            Command::Identity(IdentityCommand::Revoke { role, name }) if *role != Role::Operator => {
                 Vec::from_iter(machine_of_node(name, *role))
             }
-            Command::Identity(Only(
-                IdentityCommand::Deregister { edge, .. } | IdentityCommand::Release(edge),
-            )) if is_requested && !self.registry.edges.contains_key(edge) => {
+            Command::Identity(IdentityCommand::Deregister { edge, .. } | IdentityCommand::Release(edge))
+                if is_requested && !self.registry.edges.contains_key(edge) =>
+            {
                 self.end_certificates(now, edge, effects);
                 Vec::from_iter(machine_of_node(edge, Role::Edge))
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
-use base::{Feature, Name, NodeId, Only};
+use base::{Feature, Name, NodeId};
 use wire::control::{NodeAddr, Welcome};
 use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
 
@@ -22,12 +22,12 @@ impl ReplicatedState {
     ) -> CommandReply {
         let edge = &registration.edge;
         let hello = &registration.hello;
-        if let Err(why) = self.admit_edge(edge, registration.issued.0) {
-            return CommandReply::Refused(CommandRejection::Identity(Only(why)));
+        if let Err(why) = self.admit_edge(edge, registration.issued) {
+            return CommandReply::Refused(CommandRejection::Identity(why));
         }
         let is_of_later_era = hello.have.is_some_and(|(stamp, _epoch)| stamp.era > self.era);
         if self.needs_report(edge, hello) || (is_of_later_era && self.can_recover()) {
-            return CommandReply::Refused(CommandRejection::Unreported(Only(())));
+            return CommandReply::Refused(CommandRejection::Unreported(()));
         }
         match self.ledger.register(edge, hello.boot, hello.resume, hello.last) {
             RegisterOutcome::Superseded => {
@@ -41,7 +41,7 @@ impl ReplicatedState {
                 if self.supports(Feature::Expiry) {
                     self.ledger.abandon_after(edge, hello.last.max(hello.resume));
                 }
-                self.renamed_regions.0.remove(&registration.region);
+                self.renamed_regions.remove(&registration.region);
                 let level = hello.level.min(self.level());
                 let welcome = Welcome { level, era: self.era, incarnation };
                 effects.push(StateEffect::Welcome { edge: edge.clone(), boot: hello.boot, welcome });
@@ -137,7 +137,7 @@ impl ReplicatedState {
         if self.registry.members != *members {
             for (_id, removed) in self.registry.members.iter().filter(|(id, _node)| !members.contains_key(id))
             {
-                self.identities.admin_addresses.0.remove(&removed.name);
+                self.identities.admin_addresses.remove(&removed.name);
                 self.identities.hosts.remove(&removed.name);
             }
             self.identities.machines.joining.retain(|id, joining| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Name, Only, Role, WallMs};
+use base::{Name, Role, WallMs};
 use wire::catalog::{AdminRole, Catalog, CatalogObject, Change, ObjectId, Owner, RoleBinding};
 use wire::identity::{machine_of_node, node_of_machine};
 
@@ -131,8 +131,8 @@ fn bind_admin(next: &mut Catalog, certificate: Name) {
         subjects: Vec::new(),
         certificates: vec![certificate],
         tokens: Vec::new(),
-        claims: base::Since::default(),
+        claims: Default::default(),
     };
-    next.apply(Change::Put(CatalogObject::RoleBinding(Only(binding))));
-    next.apply(Change::set_owner(ObjectId::RoleBinding(Only(name)), Owner::Api));
+    next.apply(Change::Put(CatalogObject::RoleBinding(binding)));
+    next.apply(Change::set_owner(ObjectId::RoleBinding(name), Owner::Api));
 }

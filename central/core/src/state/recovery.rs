@@ -38,7 +38,7 @@ impl ReplicatedState {
         let others = self.registry.members.values().map(|node| node.name.clone()).filter(|name| *name != own);
         if keeps_tokens {
             let others: Vec<Name> = others.collect();
-            self.inherit(now, &others, &crate::access::Principal::Member(base::Only(own)), &mut Vec::new());
+            self.inherit(now, &others, &crate::access::Principal::Member(own), &mut Vec::new());
         }
         self.set_members(now, &BTreeMap::from([member]), &mut Vec::new());
         self.record_restore(revision, at, &note)
@@ -178,7 +178,7 @@ impl ReplicatedState {
         let epoch = Epoch(self.epoch().0.saturating_add(1));
         let mut next = Catalog { epoch, ..Catalog::clone(&self.catalog) };
         // A sign-out may be among the lost entries.
-        self.console_sessions.0 = crate::access::ConsoleSessions::default();
+        self.console_sessions = crate::access::ConsoleSessions::default();
         if self.supports(Feature::CredentialSources) {
             // No command follows a restore, whose new membership ends machines.
             self.sources.next_check = Some(WallMs::default());
@@ -188,15 +188,15 @@ impl ReplicatedState {
         }
         if !keeps_tokens {
             self.identities.tokens.clear();
-            self.admin_tokens.0.revoke_all(at);
+            self.admin_tokens.revoke_all(at);
             crate::registration::revoke_all(&mut next);
         }
         let forward = Arc::new(self.catalog.changes_to(&next));
         let back = next.changes_to(&self.catalog);
         self.catalog = self.catalog.successor(next);
         let by = by.to_owned();
-        let kind = base::Since::default();
-        let replaced_urls = base::Since::default();
+        let kind = Default::default();
+        let replaced_urls = Default::default();
         let record = EpochRecord { epoch, stamp, at, by, note, forward, back, kind, replaced_urls };
         self.history.push(record, self.level());
         self.uploads.clear();

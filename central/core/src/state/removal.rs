@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Era, Feature, Name, Only, RegionName, Role, WallMs};
+use base::{Era, Feature, Name, RegionName, Role, WallMs};
 use wire::identity::{NodeDirectory, machine_of_node, node_of_machine};
 
 use super::{ApplyTime, ReplicatedState};
@@ -118,9 +118,9 @@ impl ReplicatedState {
                 }
             }),
             RemovalCommand::Finish(target) => self.finish_removal(now, target, effects),
-            RemovalCommand::SetMove(Only((target, objects))) => {
+            RemovalCommand::SetMove((target, objects)) => {
                 if let Some(removal) = self.registry.removals.get_mut(target) {
-                    *removal.objects = removal.objects.and(*objects);
+                    removal.objects = removal.objects.and(*objects);
                 }
                 Ok(())
             }
@@ -130,7 +130,7 @@ impl ReplicatedState {
             }
         };
         done.map_or_else(
-            |why| CommandReply::Refused(CommandRejection::Identity(Only(why))),
+            |why| CommandReply::Refused(CommandRejection::Identity(why)),
             |()| CommandReply::Done,
         )
     }
@@ -187,7 +187,7 @@ impl ReplicatedState {
             .extend(self.registry.members.keys().filter(|id| !survivors.members.contains_key(id)));
         self.set_members(now, &survivors.members, effects);
         self.forget_nodes(now, &survivors.lost, effects);
-        if let Some(heir) = &*survivors.heir {
+        if let Some(heir) = &survivors.heir {
             let lost: Vec<Name> = survivors.lost.iter().map(|(_role, name)| name.clone()).collect();
             self.inherit(now, &lost, heir, effects);
         }

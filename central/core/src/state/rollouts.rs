@@ -19,7 +19,7 @@ impl ReplicatedState {
     /// The rollouts that are live or have ended recently.
     #[must_use]
     pub const fn rollouts(&self) -> &RolloutRecords {
-        &self.rollouts.0
+        &self.rollouts
     }
 
     /// The seeds of the live rollouts that were started or promoted after epoch `to`.

@@ -3,7 +3,7 @@
 //! No command knows what depends on it. After any that may end a source, [`ReplicatedState::end_orphans`] checks all
 //! credentials, until none is left to end. An end is final: a source that returns revives nothing.
 
-use base::{Feature, Name, Only, UserHash, WallMs};
+use base::{Feature, Name, UserHash, WallMs};
 use wire::catalog::Catalog;
 
 use super::catalog::ChangeAuthor;
@@ -90,9 +90,9 @@ impl ReplicatedState {
                 }
             }
         }
-        let mut sessions = self.console_sessions.0.clone();
+        let mut sessions = self.console_sessions.clone();
         sessions.end_of(|principal| self.is_barred(principal));
-        self.console_sessions.0 = sessions;
+        self.console_sessions = sessions;
         personal::end_orphans(&mut next, old, &self.sources.users, user);
         self.publish_own(
             now,
@@ -203,7 +203,7 @@ impl ReplicatedState {
     pub(super) fn is_admin(&self, source: &str, at: WallMs) -> bool {
         let principal = match source.split_once(':') {
             None => source.parse().ok().map(|name| self.certificate_holder(&name)),
-            Some(("member", name)) => name.parse().ok().map(|name| Principal::Member(Only(name))),
+            Some(("member", name)) => name.parse().ok().map(|name| Principal::Member(name)),
             Some(("token", name)) => {
                 let mut tokens = self.admin_tokens.listed(at).map(|(_hash, token)| token);
                 let token = tokens.find(|token| token.is_valid(at) && token.identity.name.as_str() == name);
@@ -246,14 +246,14 @@ impl ReplicatedState {
             Some(name) => Some(self.certificate_holder(name)),
             None => self.last_sign_in(stored).map(|user| user.with_groups(&groups)),
         };
-        let mut tokens = self.admin_tokens.0.clone();
-        let mut sessions = self.console_sessions.0.clone();
+        let mut tokens = self.admin_tokens.clone();
+        let mut sessions = self.console_sessions.clone();
         tokens.replace_creators(|_hash, token| present(&token.creator));
         sessions.replace_holders(|session| match session.source.and_then(|hash| tokens.get(&hash)) {
             Some(token) => Some(Principal::Token(Box::new(token.identity.clone()))),
             None => present(&session.principal),
         });
-        (self.admin_tokens.0, self.console_sessions.0) = (tokens, sessions);
+        (self.admin_tokens, self.console_sessions) = (tokens, sessions);
     }
 
     pub(super) fn change_sources(
@@ -305,7 +305,7 @@ impl ReplicatedState {
             return;
         };
         let catalog = self.shared_catalog();
-        let Sources { users, stated, .. } = &mut *self.sources;
+        let Sources { users, stated, .. } = &mut self.sources;
         if users.len() >= MAX_USERS && !users.contains_key(&hash) {
             users.retain(|hash, user| {
                 !personal::keys_of(&catalog, *hash).is_empty()
@@ -379,8 +379,8 @@ impl ReplicatedState {
 /// Whether a command may end a source outside the configuration, or add a credential whose source has just ended.
 fn may_end_sources(command: &Command) -> bool {
     match command {
-        Command::AdminToken(Only(token)) => !matches!(token, AdminTokenCommand::Used(_)),
-        Command::ServerRegistration(Only(change)) => {
+        Command::AdminToken(token) => !matches!(token, AdminTokenCommand::Used(_)),
+        Command::ServerRegistration(change) => {
             matches!(**change, RegistrationCommand::IssueToken { .. })
         }
         Command::Identity(_) | Command::Removal(_) | Command::SetMembers(_) | Command::Recover(_) => true,
@@ -396,6 +396,6 @@ fn changes_access(old: &Catalog, new: &Catalog) -> bool {
 }
 
 fn signed_in_user(command: &Command) -> Option<UserHash> {
-    let Command::Identity(Only(IdentityCommand::Source(Only(change)))) = command else { return None };
+    let Command::Identity(IdentityCommand::Source(change)) = command else { return None };
     if let SourceCommand::SignIn(user, _stated) = &**change { user.end_user() } else { None }
 }

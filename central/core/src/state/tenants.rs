@@ -18,13 +18,13 @@ impl ReplicatedState {
     /// The names of which a tenant has been deleted.
     #[must_use]
     pub const fn used_names(&self) -> &UsedNames {
-        &self.used_names.0
+        &self.used_names
     }
 
     /// The grace periods of tenants' content.
     #[must_use]
     pub const fn retention(&self) -> &Retention {
-        &self.retention.0
+        &self.retention
     }
 
     /// Whether edges may erase all content of a tenant that has left, or what the settings of a present one exclude.

@@ -10,7 +10,7 @@ impl ReplicatedState {
     /// Where the mesh keeps its usage, and which receipts are on their way there.
     #[must_use]
     pub const fn usage_store(&self) -> &UsageStoreState {
-        &self.usage_store.0
+        &self.usage_store
     }
 
     pub(super) fn change_usage_store(
@@ -19,7 +19,7 @@ impl ReplicatedState {
         command: &UsageStoreCommand,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
-        let store = &mut self.usage_store.0;
+        let store = &mut self.usage_store;
         match command {
             UsageStoreCommand::Request { owner } => store.request(*owner),
             UsageStoreCommand::Begin { history } => {
@@ -36,7 +36,7 @@ impl ReplicatedState {
     }
 
     fn apply_published(&mut self, now: ApplyTime, step: &PublishedStep, effects: &mut Vec<StateEffect>) {
-        if self.usage_store.0.record_published(step) {
+        if self.usage_store.record_published(step) {
             for (count, sum) in &step.totals {
                 self.usage.add_sum(sum, *count, &self.catalog);
                 self.key_records.record_use(sum, &self.catalog, now.at);
@@ -55,12 +55,11 @@ impl ReplicatedState {
         let Some(mut next) = self.ledger.next_receipt(edge, incarnation) else { return };
         let mut closed = None;
         if next == range.first
-            && let Some(place) = self.usage_store.0.next_place(revision, range.count)
+            && let Some(place) = self.usage_store.next_place(revision, range.count)
         {
             next = next.saturating_add(range.count);
             closed = self.ledger.staged_receipts(batch);
             self.usage_store
-                .0
                 .record_staged(revision, StagedRange { spool: range.clone(), place, taken: now.at });
             effects.push(StateEffect::ReceiptsStaged(usize::try_from(range.count).unwrap_or(usize::MAX)));
         }

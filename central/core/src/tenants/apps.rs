@@ -33,13 +33,13 @@ pub(super) fn carry_over(next: &mut Catalog, current: &Catalog) {
     let apps = next.apps.clone();
     for app in current.apps.diff(&apps) {
         if let Some(old) = app.old {
-            set_generation(next, app.key, old.generation.0);
+            set_generation(next, app.key, old.generation);
         }
     }
 }
 
 pub(super) fn set_generation(catalog: &mut Catalog, id: &(TenantName, Name), generation: u64) {
     if let Some(app) = catalog.apps.get_mut(id) {
-        app.generation.0 = generation;
+        app.generation = generation;
     }
 }

@@ -202,11 +202,11 @@ fn has_same_storage(old: &Tenant, new: &Tenant) -> bool {
 fn holders(catalog: &Catalog, other: &Catalog) -> BTreeMap<ObjectId, Holder> {
     let tenants = catalog.tenants.diff(&other.tenants).filter(|tenant| tenant.new.is_none());
     let tenants = tenants.filter_map(|tenant| tenant.old);
-    let tenants = tenants.map(|tenant| (&tenant.name, None, tenant.policy.generation.0));
+    let tenants = tenants.map(|tenant| (&tenant.name, None, tenant.policy.generation));
     let apps = catalog.apps.diff(&other.apps).filter(|app| app.new.is_none()).filter_map(|app| app.old);
     let mut all = BTreeMap::new();
     for (tenant, app, generation) in
-        tenants.chain(apps.map(|app| (&app.tenant, Some(&app.name), app.generation.0)))
+        tenants.chain(apps.map(|app| (&app.tenant, Some(&app.name), app.generation)))
     {
         let id = app.map_or_else(
             || ObjectId::Tenant(tenant.clone()),

@@ -55,7 +55,7 @@ impl UsageTotals {
     }
 
     fn find_deleted(&mut self, is_deleted: &dyn Fn(&UsageKey) -> bool) {
-        let DeletedKeys { next, named } = &mut *self.deleted;
+        let DeletedKeys { next, named } = &mut self.deleted;
         let unread = next.as_ref().map_or_else(|| self.totals.iter(), |key| self.totals.iter_from(key));
         let mut unread = unread.map(|(of, _total)| of);
         let mut found = unread.by_ref().take(STEP).filter(|of| is_deleted(of)).collect_set();

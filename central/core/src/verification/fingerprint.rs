@@ -28,7 +28,7 @@ impl ModelFingerprint {
         // Replicas that central adds and removes would cause a recheck at every change of scale.
         let is_configured = |replica: &&Replica| !replica.is_placed() && !replica.is_registered();
         let replicas = model.replicas.iter().filter(is_configured);
-        let replicas: Vec<_> = replicas.map(|replica| (&replica.url, *replica.authenticated)).collect();
+        let replicas: Vec<_> = replicas.map(|replica| (&replica.url, replica.authenticated)).collect();
         let version = model.serving.placement.as_ref().map(|placement| &placement.version);
         let VerificationPolicy { max_cost, skip, sample_model, sample_request, .. } =
             &model.policy.verification;

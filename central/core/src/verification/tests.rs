@@ -80,11 +80,7 @@ impl Log {
             vec![CheckResult { check: CheckKind::Billing, target, status, detail, fix: None, request: None }];
         let report = VerificationReport { edge: Name::mesh(), checks, calls: 1, cost: NanoUsd(0) };
         let fingerprint = ModelFingerprint::of(self.model(), self.state.catalog());
-        Command::Verified(Only(Box::new(VerificationRun::new(
-            self.model().name.clone(),
-            fingerprint,
-            &report,
-        ))))
+        Command::Verified(Box::new(VerificationRun::new(self.model().name.clone(), fingerprint, &report)))
     }
 
     /// Returns whether the result began an epoch.
@@ -103,7 +99,7 @@ impl Log {
         let feed = provider.policy.status_feed.as_ref().unwrap();
         let polled = polled.map(|text| text.map(str::to_owned));
         let reading = self.state.feed_readings().after_poll(&provider.name, feed, polled, self.now());
-        reading.map(|reading| self.commit(Command::FeedRead(Only(Box::new(reading))))).is_some()
+        reading.map(|reading| self.commit(Command::FeedRead(Box::new(reading)))).is_some()
     }
 
     fn outage(&self) -> Option<&str> {

@@ -100,7 +100,7 @@ fn budget(provider: &Name, unit: Unit, limit: Amount) -> Option<Budget> {
         mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: HORIZON_MS,
-        credit: base::Since::default(),
-        user_limits: base::Since::default(),
+        credit: Default::default(),
+        user_limits: Default::default(),
     })
 }

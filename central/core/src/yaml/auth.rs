@@ -112,7 +112,7 @@ fn auth(fields: &mut FieldReader<'_, '_>) -> Option<Auth> {
 fn settings_of(fields: &mut FieldReader<'_, '_>, scheme: &AuthSchemeName) -> Option<Auth> {
     Some(match scheme {
         AuthSchemeName::Bearer => Auth::Bearer,
-        AuthSchemeName::Client => Auth::Client(base::Only(())),
+        AuthSchemeName::Client => Auth::Client(()),
         AuthSchemeName::Header => {
             let name = fields.required("name", header_name);
             let prefix = fields.or("prefix", fixed_header_value, String::new());
@@ -198,7 +198,7 @@ pub(super) fn to_json(auth: &Auth) -> Json {
         Auth::Hmac(scheme) => ("hmac", json!(scheme)),
         Auth::Sigv4(scheme) => ("sigv4", json!(scheme)),
         Auth::Jwt(scheme) => ("jwt", json!(scheme)),
-        Auth::Identity(identity) => match &**identity {
+        Auth::Identity(identity) => match &*identity {
             CloudIdentity::Aws(scheme) => ("aws_identity", json!(scheme)),
             CloudIdentity::Google => ("google_identity", json!({})),
             CloudIdentity::Azure { scope } => ("azure_identity", json!({"scope": scope})),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Amount, BudgetId, ModelName, Name, Since, TenantName, Tokens, Unit, UserHash};
+use base::{Amount, BudgetId, ModelName, Name, TenantName, Tokens, Unit, UserHash};
 use settings::scalar::{Scalar, either};
 use settings::shape::Shape::{AnyOf, List, MapOf, Object, OneOf, Raw, Required};
 use settings::shape::{BOOLEAN, DECIMAL, Field, INTEGER, Shape, TEXT, TEXTS};
@@ -125,7 +125,7 @@ pub(super) fn budget(
     let horizon_ms = horizon_ms?;
     let mode = mode?;
     let thresholds = thresholds?;
-    let credit = Since(credit?);
+    let credit = credit?;
     if zone != BudgetTimeZone::default() && !matches!(window, Window::Day | Window::Week | Window::Month) {
         fields.invalid("time_zone", "only applies to `day`, `week` and `month` windows".to_owned());
         return None;
@@ -147,7 +147,7 @@ pub(super) fn budget(
         thresholds,
         horizon_ms,
         credit,
-        user_limits: Since(user_limits?),
+        user_limits: user_limits?,
     }))
 }
 

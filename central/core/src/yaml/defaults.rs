@@ -68,9 +68,9 @@ pub(crate) fn add_owners(next: &mut Catalog, current: &Catalog, implied: &BTreeS
                     tenant: tenant.clone(),
                     name: name.clone(),
                     limits: Limits::default(),
-                    policy: base::Since::default(),
-                    generation: base::Since(0),
-                    personal_keys: base::Since(None),
+                    policy: Default::default(),
+                    generation: 0,
+                    personal_keys: None,
                 };
                 (CatalogObject::App(app), !with_apps.contains(tenant))
             }

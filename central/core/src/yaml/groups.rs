@@ -141,7 +141,7 @@ pub(super) fn to_json(ModelGroup { name, models, scoring, policy }: &ModelGroup)
     json!({
         "name": name,
         "models": models.iter().map(member).collect::<Vec<_>>(),
-        "learn": scoring.as_ref().and_then(|scoring| *scoring.learning).as_ref().map(Learning::export),
+        "learn": scoring.as_ref().and_then(|scoring| scoring.learning).as_ref().map(Learning::export),
         "score": scoring.as_ref().map(|scoring| score_weights_json(&scoring.score_weights)),
         "tenants": policy.audience.is_private().then_some(&policy.audience.0),
         "strategy": policy.selection.strategy,

@@ -4,7 +4,6 @@ mod external;
 
 use std::sync::Arc;
 
-use base::Only;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use settings::shape::Shape::{Defined, List, NonEmptyList, Object, OneOf, Required};
@@ -97,14 +96,14 @@ pub(super) fn read(
     if (options.reversible || options.replaces_blocked_history) && !stages.contains(&Stage::Request) {
         fields.invalid("stages", "must list `request` for `reversible` and `blocked_history`; add it");
     }
-    Some(CatalogObject::Guardrail(Only(Guardrail {
+    Some(CatalogObject::Guardrail(Guardrail {
         name: name?,
         request: stages.contains(&Stage::Request),
         response: stages.contains(&Stage::Response),
         mode: mode?,
         kind: kind?,
         options: options.into(),
-    })))
+    }))
 }
 
 fn options(fields: &mut FieldReader<'_, '_>, kind: Option<&GuardrailKind>) -> Option<GuardrailOptions> {

@@ -215,7 +215,7 @@ section! {
     "client_secret": manual(SECRET);
     {
         *secret = secrets.read(fields, "client_secret").flatten();
-        let had_secret = current.is_some_and(|now| *now.is_confidential && Some(&now.client_id) == client_id.as_ref());
+        let had_secret = current.is_some_and(|now| now.is_confidential && Some(&now.client_id) == client_id.as_ref());
     }
     /// `false` removes the stored secret. Default: `true` if the client has a secret.
     is_confidential "confidential": custom(
@@ -239,7 +239,7 @@ section! {
     { let unless_given = DEFAULT_SCOPES.into_iter().filter(|_scope| uses_id_token == Some(false)).map(str::to_owned); }
     /// The scopes that a sign-in asks for. Default: `openid`, and those of `email`, `profile` and `groups` that the
     /// issuer offers; with `audience`, `openid` and `offline_access`.
-    "scopes": manual(TEXTS, |of| (!*of.uses_id_token || !of.scopes.is_empty()).then_some(&of.scopes));
+    "scopes": manual(TEXTS, |of| (!of.uses_id_token || !of.scopes.is_empty()).then_some(&of.scopes));
     scopes: computed(fields.list("scopes", claim).map(|all| all.unwrap_or_else(|| unless_given.collect())));
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{KeyHash, Name, Priority, Since, TenantName};
+use base::{KeyHash, Name, Priority, TenantName};
 use data_encoding::HEXLOWER;
 use settings::scalar::{FLAG, MODEL_NAME, NAME};
 use settings::shape::Shape::Type;
@@ -80,9 +80,9 @@ fn lifecycle(
     let expires = fields.optional("expires", prices::instant);
     let paused = fields.optional("paused", flag);
     let person = fields.mapping("person", personal::person)?.or_else(|| known?.person().cloned());
-    let person = Since(person.map(Arc::new));
+    let person = person.map(Arc::new);
     let expires = expires?;
-    let paused = Since(paused?.unwrap_or_else(|| known.is_some_and(Key::is_paused)));
+    let paused = paused?.unwrap_or_else(|| known.is_some_and(Key::is_paused));
     let same_secret = known.filter(|key| Some(key.hash) == hash);
     let known = same_secret.and_then(|key| key.lifecycle.as_deref().cloned()).unwrap_or_default();
     let lifecycle =

@@ -145,7 +145,7 @@ section! {
     passthrough: custom(
         PassthroughRoute::SHAPE,
         fields.mapping("passthrough", super::passthrough::read).map(|route| route.map(std::sync::Arc::new)),
-        |route| route.0.as_deref().map(PassthroughRoute::export)
+        |route| route.as_deref().map(PassthroughRoute::export)
     );
     { fields.reject_empty("verify"); }
     /// The schedule of the model's verification, and whether the model must pass before it takes traffic.
@@ -157,7 +157,7 @@ section! {
     default_parameters: custom(
         MapOf(&ANY),
         super::listing::default_parameters(fields),
-        |all| map_json(&all.0, |value| template_json(value))
+        |all| map_json(&all, |value| template_json(value))
     );
     rollouts: computed(Some(Vec::new()));
 }

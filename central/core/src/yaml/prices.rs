@@ -6,7 +6,7 @@
 
 use base::{
     ExtraPrices, HostedTool, LongInputTier, MediaInput, NanoUsd, Price, PriceHours, PriceVersion, Rates,
-    ServicePrice, ServiceTier, Since, Tokens, WallMs,
+    ServicePrice, ServiceTier, Tokens, WallMs,
 };
 use jiff::Timestamp;
 use serde_json::{Map, Value as Json, json};
@@ -214,9 +214,9 @@ fn version(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<Pri
     own?;
     Some(PriceVersion {
         from: from?,
-        hours: Since(hours?.unwrap_or_default()),
-        service_tiers: Since(services?.unwrap_or_default()),
-        extras: Since(extras?),
+        hours: hours?.unwrap_or_default(),
+        service_tiers: services?.unwrap_or_default(),
+        extras: extras?,
         ..standard
     })
 }
@@ -287,10 +287,10 @@ pub(super) fn read_defaults(fields: &mut FieldReader<'_, '_>) -> Option<DefaultP
         });
         let unlisted = unlisted_price(fields);
         Some(DefaultPrices {
-            unlisted: Since(unlisted?),
+            unlisted: unlisted?,
             service_tiers: tiers?.into_iter().flatten().collect_map(),
             web_search: web_search?,
-            extras: Since(extras?),
+            extras: extras?,
         })
     };
     fields.mapping("default_prices", read).map(Option::unwrap_or_default)
@@ -355,12 +355,12 @@ fn rates(
     let cache_write = kind("cache_write", below.cache_write);
     let audio_input = kind("audio_input", below.audio_input);
     let [image_input, video_input, cached_audio, cached_image] =
-        below.media.0.named().map(|(name, below)| kind(name, below));
+        below.media.named().map(|(name, below)| kind(name, below));
     let reasoning = kind("reasoning", below.reasoning);
     let audio_output = kind("audio_output", below.audio_output);
-    let cache_write_1h = kind("cache_write_1h", below.cache_write_1h.0);
-    let image_output = kind("image_output", below.image_output.0);
-    let web_search = kind("web_search", below.web_search.0);
+    let cache_write_1h = kind("cache_write_1h", below.cache_write_1h);
+    let image_output = kind("image_output", below.image_output);
+    let web_search = kind("web_search", below.web_search);
     let image = fields.or("image", dollars, below.image);
     let second = fields.or("second", dollars, below.second);
     let call = fields.or("call", dollars, below.call);
@@ -375,15 +375,15 @@ fn rates(
         image: image?,
         second: second?,
         call: call?,
-        cache_write_1h: Since(cache_write_1h?),
-        image_output: Since(image_output?),
-        web_search: Since(web_search?),
-        media: Since(MediaInput {
+        cache_write_1h: cache_write_1h?,
+        image_output: image_output?,
+        web_search: web_search?,
+        media: MediaInput {
             image_input: image_input?,
             video_input: video_input?,
             cached_audio: cached_audio?,
             cached_image: cached_image?,
-        }),
+        },
     })
 }
 
@@ -466,18 +466,18 @@ fn rates_json(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
         ("input", Some(rates.input)),
         ("cached_input", rates.cached_input),
         ("cache_write", rates.cache_write),
-        ("cache_write_1h", rates.cache_write_1h.0),
+        ("cache_write_1h", rates.cache_write_1h),
         ("audio_input", rates.audio_input),
         ("output", Some(rates.output)),
         ("reasoning", rates.reasoning),
         ("audio_output", rates.audio_output),
-        ("image_output", rates.image_output.0),
+        ("image_output", rates.image_output),
         ("image", piece(rates.image, inherited.image)),
         ("second", piece(rates.second, inherited.second)),
         ("call", piece(rates.call, inherited.call)),
-        ("web_search", rates.web_search.0),
+        ("web_search", rates.web_search),
     ];
-    let given = given.into_iter().chain(rates.media.0.named()).filter_map(|(name, rate)| Some((name, rate?)));
+    let given = given.into_iter().chain(rates.media.named()).filter_map(|(name, rate)| Some((name, rate?)));
     given.map(|(name, rate)| (name.to_owned(), json!(decimal::text(rate)))).collect()
 }
 

@@ -96,8 +96,8 @@ pub(super) fn default_tenant(name: TenantName) -> Tenant {
         priority: Priority::Interactive,
         idempotency_fallback: IdempotencyFallback::Refuse,
         steering: Arc::default(),
-        storage: base::Since::default(),
-        policy: base::Since::default(),
+        storage: Default::default(),
+        policy: Default::default(),
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::Only;
 use serde_json::{Value, json};
 use settings::scalar::Scalar;
 use settings::shape::Shape::MapOf;
@@ -58,7 +57,7 @@ pub(super) fn read(
         );
         return None;
     }
-    Some(CatalogObject::Prompt(Only(Prompt { name: name?, current, versions })))
+    Some(CatalogObject::Prompt(Prompt { name: name?, current, versions }))
 }
 
 /// Whether a file may have these versions of a prompt.

@@ -136,7 +136,7 @@ fn authenticated(
     let name = name?;
     let url = url?;
     let has_secret = has_secret?;
-    let was = current.iter().any(|one| one.name == *name && *one.authenticated && !one.is_registered());
+    let was = current.iter().any(|one| one.name == *name && one.authenticated && !one.is_registered());
     let authenticated = uses_credential(fields, given, has_secret, was);
     if authenticated && matches!(Transport::from_url(url), Some((Transport::Tcp | Transport::Zmq, _))) {
         fields.invalid(

@@ -30,7 +30,7 @@ section! {
     claims: custom(
         MapOf(&AnyOf(&[TEXTS, TEXT])),
         fields.entries("claims", claim, claim_values),
-        |all| (!all.is_empty()).then_some(&all.0)
+        |all| (!all.is_empty()).then_some(&all)
     );
     /// Names of operators' certificates. Range: 0 to 256.
     certificates: list(NAME);

@@ -32,7 +32,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::Since;
 use serde_json::Value;
 use settings::shape::{Field, Shape};
 
@@ -118,18 +117,6 @@ impl<T> Stores<T> for Arc<T> {
 impl<T> Stores<Option<T>> for Option<Arc<T>> {
     fn store(value: Option<T>) -> Self {
         value.map(Arc::new)
-    }
-}
-
-impl<const LEVEL: u16, T> Stores<T> for Since<LEVEL, T> {
-    fn store(value: T) -> Self {
-        Self(value)
-    }
-}
-
-impl<const LEVEL: u16, T> Stores<T> for Since<LEVEL, Arc<T>> {
-    fn store(value: T) -> Self {
-        Self(Arc::new(value))
     }
 }
 

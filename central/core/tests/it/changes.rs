@@ -157,11 +157,11 @@ fn change(state: &mut ReplicatedState, changes: Vec<Change>) -> CommandReply {
 
 fn part(upload: u64, index: u32, changes: &[Change]) -> Command {
     let changes = Arc::new(changes.to_vec());
-    Command::Staged(Only(StagedChange::Part { upload, base: Epoch(0), index, changes }))
+    Command::Staged(StagedChange::Part { upload, base: Epoch(0), index, changes })
 }
 
 fn commit(upload: u64, parts: u32) -> Command {
-    Command::Staged(Only(StagedChange::Commit { upload, parts, change: described(Epoch(0), Vec::new()) }))
+    Command::Staged(StagedChange::Commit { upload, parts, change: described(Epoch(0), Vec::new()) })
 }
 
 const fn is_conflict(reply: &CommandReply) -> bool {

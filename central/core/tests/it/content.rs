@@ -107,7 +107,7 @@ fn a_change_that_breaks_an_unchanged_object_is_found_by_the_incremental_check() 
         ("models: [{name: moderator, provider: vendor}]", "guardrail harm"),
         ("prompts: [{name: house, versions: {11: a}}]", "route chat"),
     ];
-    let removal = vec![Change::Remove(ObjectId::Guardrail(base::Only("harm".parse().unwrap())))];
+    let removal = vec![Change::Remove(ObjectId::Guardrail("harm".parse().unwrap()))];
     let edits = edits.map(|(text, broken)| (resolved(&indexed, text, false).changes, broken));
     for (changes, broken) in edits.into_iter().chain([(removal, "route chat")]) {
         let mut next = Catalog::clone(&indexed);

@@ -363,7 +363,7 @@ fn a_price(amount: u64, number: u32, flag: bool) -> Price {
     let mut first = PriceVersion { rates, tiers, ..PriceVersion::default() };
     let own = Rates { input: NanoUsd(3), web_search: rates.web_search, ..Rates::default() };
     let priority = base::ServicePrice { tier: base::ServiceTier::Priority, rates: own, tiers: Vec::new() };
-    first.service_tiers.0 = vec![first.scaled(base::ServiceTier::Flex, 500), priority];
+    first.service_tiers = vec![first.scaled(base::ServiceTier::Flex, 500), priority];
     let later =
         PriceVersion { from: WallMs::from_millis(1 + u64::from(number)), rates, ..PriceVersion::default() };
     Price { versions: if flag { vec![first, later] } else { vec![first] } }
@@ -470,7 +470,7 @@ fn a_model_inherits_default_prices_and_the_policy_that_it_does_not_give() {
         let mut model = catalog.models["m"].clone();
         model.inherit_pricing(&catalog.providers["vendor"]);
         let price = &model.price.unwrap().versions[0];
-        assert_eq!(price.rates.web_search.0, Some(NanoUsd(14_000_000)));
+        assert_eq!(price.rates.web_search, Some(NanoUsd(14_000_000)));
         let outputs =
             [Flex, Priority].map(|tier| Some(price.service_price(tier)?.rates.output.0 / 1_000_000_000));
         (outputs, ["models", "web_search"].map(|field| model.request.unpriced.action_for(field)))

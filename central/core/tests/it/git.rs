@@ -109,7 +109,7 @@ impl Mesh {
         let current = self.state.catalog();
         let content = revert::reverted(self.state.history(), current, (scope, Epoch(to)), &self.context());
         let change = self.change(current.changes_to(&content.map_err(|why| why.to_string())?));
-        match self.run(Command::Revert(Only(Box::new((Epoch(to), change))))) {
+        match self.run(Command::Revert(Box::new((Epoch(to), change)))) {
             CommandReply::Changed(_) => Ok(()),
             other => Err(format!("{other:?}")),
         }
@@ -121,7 +121,7 @@ impl Mesh {
 
     fn rename(&mut self, from: &str, to: &str) -> CommandReply {
         let rename = RegionRename { from: from.parse().unwrap(), to: to.parse().unwrap() };
-        self.run(Command::RenameRegion(Only(Box::new((rename, "ops".into())))))
+        self.run(Command::RenameRegion(Box::new((rename, "ops".into()))))
     }
 }
 

@@ -71,7 +71,7 @@ fn commands() -> Vec<Command> {
         last: Some(Incarnation(3)),
         mesh,
         have: None,
-        progress: base::Since(None),
+        progress: None,
     };
     let region = "eu".parse().unwrap();
     let node = NodeAddr { name: "c1".parse().unwrap(), role: Role::Central, region, mesh };

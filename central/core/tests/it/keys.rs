@@ -136,7 +136,7 @@ impl Mesh {
             last: None,
             mesh: "127.0.0.1:1".parse().unwrap(),
             have: Some((self.state.catalog_stamp(), self.state.epoch())),
-            progress: base::Since(None),
+            progress: None,
         }
     }
 }
@@ -151,7 +151,7 @@ fn id(key: &str) -> ObjectId {
 
 fn changes(command: Command) -> Vec<Change> {
     match command {
-        Command::ChangeKeys(change) => change.0.changes,
+        Command::ChangeKeys(change) => change.changes,
         _other => Vec::new(),
     }
 }
@@ -467,7 +467,7 @@ fn recovery_takes_an_earlier_expiry_from_an_edge_unless_the_key_changed_since() 
     assert_eq!(lost, [(secret(1).hash, day(5))]);
 
     let step = RecoveryCommand { edge: Name::mesh(), era: state.era(), step: RecoveryStep::Expire(lost) };
-    mesh.run(Command::Recover(base::Only(step)));
+    mesh.run(Command::Recover(step));
     let expiries = ["shortened", "extended", "earlier"].map(|name| mesh.key(name).expires());
     assert_eq!(expiries, [5, 9, 2].map(|number| Some(day(number))));
 }

@@ -34,7 +34,7 @@ fn revoked(text: &str) -> Value {
             current: &IndexedCatalog::default().successor(catalog.clone()),
             previous: &before.objects().map(|object| object.id().to_string()).collect(),
             machines: &BTreeSet::new(),
-            author: &Principal::BoundCertificate(base::Only("op".parse().unwrap())),
+            author: &Principal::BoundCertificate("op".parse().unwrap()),
             level: wire::LEVEL,
             now: WallMs::from_millis(1),
         };

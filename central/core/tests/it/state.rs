@@ -79,8 +79,8 @@ fn tenant(name: &str) -> CatalogObject {
         weight: 1,
         priority: Priority::Interactive,
         steering: std::sync::Arc::default(),
-        storage: base::Since::default(),
-        policy: base::Since::default(),
+        storage: Default::default(),
+        policy: Default::default(),
     })
 }
 
@@ -95,8 +95,8 @@ fn key(revoked: bool) -> CatalogObject {
         debug: false,
         revoked,
         priority: Priority::Interactive,
-        policy: base::Since::default(),
-        lifecycle: base::Since::default(),
+        policy: Default::default(),
+        lifecycle: Default::default(),
     })
 }
 
@@ -112,8 +112,8 @@ fn budget(unit: base::Unit, limit: u64) -> CatalogObject {
         mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 1_000,
-        credit: base::Since::default(),
-        user_limits: base::Since::default(),
+        credit: Default::default(),
+        user_limits: Default::default(),
     })
 }
 
@@ -122,9 +122,9 @@ fn base_objects() -> Vec<Change> {
         tenant: "acme".parse().unwrap(),
         name: "chat".parse().unwrap(),
         limits: Limits::default(),
-        policy: base::Since::default(),
-        generation: base::Since(0),
-        personal_keys: base::Since(None),
+        policy: Default::default(),
+        generation: 0,
+        personal_keys: None,
     };
     vec![Change::Put(tenant("acme")), Change::Put(CatalogObject::App(app)), Change::Put(key(false))]
 }
@@ -139,7 +139,7 @@ fn registration(boot: u64) -> Command {
         last: None,
         mesh,
         have: None,
-        progress: base::Since(None),
+        progress: None,
     };
     Command::Register(Registration {
         edge: "e1".parse().unwrap(),
@@ -298,11 +298,11 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         base_url: "https://p.example".into(),
         keys: Vec::new(),
         region: None,
-        default_prices: base::Since::default(),
-        profile: base::Since::default(),
-        network: base::Since::default(),
+        default_prices: Default::default(),
+        profile: Default::default(),
+        network: Default::default(),
         direct: Vec::new().into(),
-        policy: base::Since::default(),
+        policy: Default::default(),
     };
     let of = CredentialId::of_provider(name.clone(), "default".parse().unwrap());
     let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3], vault: None.into() };
@@ -347,7 +347,7 @@ fn a_refresh_replaces_only_the_version_that_it_was_read_for() {
             replaces: [replaces; 12],
             sealed: version(new),
         };
-        let outcome = log.apply(Command::RefreshCredential(base::Only(Box::new(refresh))));
+        let outcome = log.apply(Command::RefreshCredential(Box::new(refresh)));
         assert_eq!(
             (&log.state.credentials()[&of], outcome.effects.len()),
             (&version(kept), usize::from(new == kept))
@@ -382,7 +382,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
         concurrency: None,
         requests_per_min: None,
         tokens_per_min: None,
-        extra_limits: base::Since::default(),
+        extra_limits: Default::default(),
     };
     let provider = |keys: &[&str]| {
         Change::Put(CatalogObject::from(Provider {
@@ -393,11 +393,11 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
             base_url: "https://p.example".into(),
             keys: keys.iter().map(|one| key(one)).collect(),
             region: None,
-            default_prices: base::Since::default(),
-            profile: base::Since::default(),
-            network: base::Since::default(),
+            default_prices: Default::default(),
+            profile: Default::default(),
+            network: Default::default(),
             direct: Vec::new().into(),
-            policy: base::Since::default(),
+            policy: Default::default(),
         }))
     };
     let of = |key: &str| CredentialId::of_provider(name.clone(), key.parse().unwrap());

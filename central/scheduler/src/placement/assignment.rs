@@ -69,8 +69,7 @@ impl<'a> Assignment<'a> {
             stopping: SiteSet::NONE,
             shortage: None,
         });
-        let gpus =
-            regions.iter().map(|region| GpuAllocator::new(&region.fleet.inventory, *region.fleet.mode));
+        let gpus = regions.iter().map(|region| GpuAllocator::new(&region.fleet.inventory, region.fleet.mode));
         let mut assignment =
             Self { problem, gpus: gpus.collect(), models: models.collect(), outdated: Vec::new() };
         (0..regions.len()).for_each(|region| assignment.adopt_goal(region));

@@ -47,7 +47,7 @@ impl PlacementProblem<'_> {
             self.add_traffic_cost(model, counts, &mut total);
             for (region, count) in self.regions.iter().zip(counts).filter(|(_, count)| **count > 0) {
                 let fleet = region.fleet;
-                let gpus = GpuAllocator::new(&fleet.inventory, *fleet.mode).gpus_needed(model.profile);
+                let gpus = GpuAllocator::new(&fleet.inventory, fleet.mode).gpus_needed(model.profile);
                 let each =
                     f64::from(model.peak) * REPLICA_COST.as_micros() as f64 * f64::from(fleet.cost_percent)
                         / 100.0;

@@ -65,7 +65,7 @@ impl PlacementProblem<'_> {
     pub fn lasting_obstacle(&self, model: &ModelState<'_>) -> Option<super::ShortageCause> {
         let mut cause = super::ShortageCause::NoRegion;
         for region in self.regions.iter().filter(|region| model.profile.may_run_in(region.name)) {
-            let gpus = fleet::GpuAllocator::new(&region.fleet.inventory, *region.fleet.mode);
+            let gpus = fleet::GpuAllocator::new(&region.fleet.inventory, region.fleet.mode);
             if gpus.gpus_needed(model.profile).is_some() {
                 return None;
             }

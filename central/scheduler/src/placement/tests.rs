@@ -258,7 +258,7 @@ impl Mesh {
             critical: false,
             regions: Residency::default(),
             version: "v1".parse().unwrap(),
-            controls: base::Since::default(),
+            controls: Default::default(),
         };
         let models = (0..models).map(|index| TestModel {
             name: format!("m{index}").parse().unwrap(),
@@ -274,7 +274,7 @@ impl Mesh {
     }
 
     fn controls(&mut self, model: usize) -> &mut PlacementControls {
-        Arc::make_mut(&mut self.models[model].profile.controls.0)
+        Arc::make_mut(&mut self.models[model].profile.controls)
     }
 
     fn plan(&self) -> Vec<ModelPlacement> {

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use base::{Name, Only, Role, WallMs};
+use base::{Name, Role, WallMs};
 use central_core::ReplicatedState;
 use central_core::access::sources::SourceCommand;
 use central_core::access::{Grants, Permission, Principal, Reach};
@@ -81,7 +81,7 @@ pub(crate) fn authenticate(
         let admin = Arc::clone(&admin);
         let name = certificate.node.clone();
         let principal = if certificate.role == Role::Central {
-            Principal::Member(Only(name))
+            Principal::Member(name)
         } else {
             Principal::Certificate(name)
         };
@@ -109,7 +109,7 @@ async fn operator(admin: &AdminState, name: &Name, issued: WallMs) -> Result<Pri
         let is_owner =
             machine.is_some() && machine == machine_of_node(&own, Role::Central) && !state.is_barred(&holder);
         if is_owner && !Grants::of(&holder, state.catalog()).is_mesh_admin() {
-            Principal::Member(Only(own))
+            Principal::Member(own)
         } else {
             holder
         }
@@ -193,10 +193,8 @@ fn refuse_lost_binding(
 fn refuse_barred(admin: &AdminState, principal: &Principal) -> Result<(), AdminError> {
     match principal {
         _any if !admin.consensus.read(|state| state.is_barred(principal)) => Ok(()),
-        Principal::Member(Only(name)) => {
-            Err(AdminError::forbidden(format!("{name} is no member of central")))
-        }
-        Principal::Certificate(name) | Principal::BoundCertificate(Only(name)) => {
+        Principal::Member(name) => Err(AdminError::forbidden(format!("{name} is no member of central"))),
+        Principal::Certificate(name) | Principal::BoundCertificate(name) => {
             Err(AdminError::revoked(&format!("the certificate of {name} is revoked")))
         }
         Principal::User { .. } | Principal::Token(_) | Principal::Key(_) => {

@@ -132,7 +132,7 @@ async fn sign_in_options(State(admin): SharedState) -> Json<api::SignInResponse>
             client_id: sign_in.client_id.clone(),
             audience: sign_in.audience.clone(),
             scopes: sign_in.scopes.clone(),
-            confidential: *sign_in.is_confidential,
+            confidential: sign_in.is_confidential,
         })
     });
     let response = api::SignInResponse { issuers: issuers.collect() };

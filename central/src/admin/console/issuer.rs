@@ -75,7 +75,7 @@ impl AdminState {
         tokens: &Value,
         peer: SocketAddr,
     ) -> Result<Principal, AdminError> {
-        let (field, purpose) = if *flow.settings.uses_id_token {
+        let (field, purpose) = if flow.settings.uses_id_token {
             ("id_token", Purpose::IdToken)
         } else {
             ("access_token", Purpose::SignIn)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use base::{KeyHash, Only, WallMs};
+use base::{KeyHash, WallMs};
 use central_core::access::{ConsoleCommand, ConsoleCredential, Permission, Principal};
 use central_core::audit::{AuditActor, AuditEvent};
 use central_core::{Command, CommandReply, ReplicatedState};
@@ -293,7 +293,7 @@ impl AdminState {
     }
 
     pub(in crate::admin) async fn change_sessions(&self, command: ConsoleCommand) -> Result<(), AdminError> {
-        match self.consensus.propose(Command::Console(Only(command))).await? {
+        match self.consensus.propose(Command::Console(command)).await? {
             CommandReply::Refused(why) => Err(why.into()),
             _done => Ok(()),
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use base::{Name, Only};
+use base::Name;
 use central_core::identities::IdentityCommand;
 use central_core::{Command, ReplicatedState};
 use http::HeaderValue;
@@ -34,7 +34,7 @@ impl MemberSockets {
         let mut applied = consensus.applied();
         loop {
             if let Some(command) = consensus.read(|state| self.correction(state)) {
-                if let Err(error) = consensus.propose(Command::Identity(Only(command))).await {
+                if let Err(error) = consensus.propose(Command::Identity(command)).await {
                     tracing::debug!(%error, "failed to announce the admin address");
                 }
                 host.sleep(ANNOUNCE_INTERVAL).await;
@@ -47,7 +47,7 @@ impl MemberSockets {
     fn correction(&self, state: &ReplicatedState) -> Option<IdentityCommand> {
         let members = &state.registry().members;
         let own = members.values().find(|member| member.name == self.name)?;
-        let announced = state.identities().admin_addresses.0.get(&self.name);
+        let announced = state.identities().admin_addresses.get(&self.name);
         // A single gateway has a new port at each start, and no other member that could replace it.
         if members.len() == 1 && announced.is_none() {
             return None;
@@ -55,7 +55,7 @@ impl MemberSockets {
         let host = state.identities().hosts.get(&self.name).map(|(host, _port)| host.as_str());
         let address = self.admin_address(own.mesh, host);
         (address.as_ref() != announced)
-            .then(|| IdentityCommand::SetAdminAddress(Only((self.name.clone(), address))))
+            .then(|| IdentityCommand::SetAdminAddress((self.name.clone(), address)))
     }
 
     /// The admin address of a member that nodes reach at `advertised`, or by the name `host`. `None` if only its own
@@ -83,7 +83,7 @@ pub(super) async fn list_members(State(admin): SharedState, request: Request, ne
 
 /// `None` if the node knows no address, as before it has read its log.
 fn member_addresses(state: &ReplicatedState) -> Option<HeaderValue> {
-    let announced = &state.identities().admin_addresses.0;
+    let announced = &state.identities().admin_addresses;
     let known = state.registry().members.values().filter_map(|member| announced.get(&member.name));
     let listed: Vec<_> = known.take(MAX_LISTED_MEMBERS).map(String::as_str).collect();
     HeaderValue::from_bytes(listed.join(",").as_bytes()).ok().filter(|value| !value.is_empty())
@@ -113,8 +113,8 @@ mod tests {
         let mut announcing = Box::pin(sockets.announce(host.clone(), consensus.clone()));
         assert!((&mut announcing).now_or_never().is_none());
 
-        let outdated = IdentityCommand::SetAdminAddress(Only((name.clone(), Some("old:1".to_owned()))));
-        consensus.propose(Command::Identity(Only(outdated))).await.unwrap();
+        let outdated = IdentityCommand::SetAdminAddress((name.clone(), Some("old:1".to_owned())));
+        consensus.propose(Command::Identity(outdated)).await.unwrap();
         assert!(wait_for(&|state| member_addresses(state).is_some_and(|listed| listed == "old:1")).await);
         // The task is polled only once more, so it cannot wait for a timer before it proposes.
         assert!((&mut announcing).now_or_never().is_none());

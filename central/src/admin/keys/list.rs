@@ -156,7 +156,7 @@ pub(in crate::admin) fn row(catalog: &Catalog, records: &KeyRecords, key: &Key, 
         display_name: key
             .policy
             .as_deref()
-            .and_then(|policy| policy.display_name.0.clone())
+            .and_then(|policy| policy.display_name.clone())
             .or_else(|| Some(key.person()?.shown_name().to_owned())),
         tenant: key.tenant.clone(),
         app: key.app.clone(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Feature, Only, Price, UserHash, WallMs};
+use base::{Feature, Price, UserHash, WallMs};
 use central_core::ReplicatedState;
 use central_core::access::Permission;
 use central_core::corrections::{MAX_REPRICED, Repricer, RepricingTerms};
@@ -53,7 +53,7 @@ async fn reprice(
         decision: None,
     };
     if !request.dry_run && changed > 0 {
-        let kind = DecisionKind::Reprice(Only(Box::new(repricing)));
+        let kind = DecisionKind::Reprice(Box::new(repricing));
         let decided = admin.decide(&by, kind, Justification { id: None, reason: request.reason }).await?;
         response.decision = Some(decided.id);
     }

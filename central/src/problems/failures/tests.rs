@@ -78,10 +78,10 @@ fn a_silent_provider_is_a_problem_unless_another_edge_gets_answers() {
     let silent =
         SilentModel { provider: name("vendor"), model: name("large"), silent_s: 40, has_failover: false };
     let targets = TargetReport { silent: vec![silent], ..TargetReport::default() };
-    observe(&mut mesh, "us-1", |seen| seen.targets.0 = Some(targets.clone()));
+    observe(&mut mesh, "us-1", |seen| seen.targets = Some(targets.clone()));
     assert_eq!(only(&mesh, Kind::ProviderFailing).severity, AttentionSeverity::Critical);
     send(&mut mesh, 1, &both("large"), &answer());
-    observe(&mut mesh, "us-1", |seen| seen.targets.0 = Some(targets));
+    observe(&mut mesh, "us-1", |seen| seen.targets = Some(targets));
     assert_eq!(lasting(&mesh), []);
 }
 
@@ -140,7 +140,7 @@ fn dead_replicas_hide_that_their_model_is_down_and_fails() {
         replica: name(replica),
         message: "refused".to_owned(),
     };
-    observe(&mut mesh, "eu-1", |seen| seen.problems.0 = vec![dead("a"), dead("b")]);
+    observe(&mut mesh, "eu-1", |seen| seen.problems = vec![dead("a"), dead("b")]);
     let problem = only(&mesh, Kind::Replica);
     assert_eq!((problem.severity, problem.detail.as_deref()), (AttentionSeverity::Critical, Some("refused")));
 }
@@ -152,7 +152,7 @@ fn a_slow_or_silent_replica_names_where_its_requests_go() {
         let delays =
             vec![ReplicaDelay { model: name("small"), replica: name("a"), delay_ms: 20_000, is_silent }];
         observe(&mut mesh, "eu-1", |seen| {
-            seen.targets.0 = Some(TargetReport { delays, ..TargetReport::default() });
+            seen.targets = Some(TargetReport { delays, ..TargetReport::default() });
         });
         let problem = only(&mesh, kind);
         assert!(problem.effect.contains("other servers in eu") && problem.models.is_empty(), "{problem:?}");
@@ -214,7 +214,7 @@ fn send(mesh: &mut MeshSnapshot, seconds: u32, subjects: &[OutcomeSubject], coun
         pass(mesh, 1, &EDGES);
         let outcomes = subjects.iter().map(|subject| (subject.clone(), counts.clone())).collect();
         observe(mesh, "eu-1", |seen| {
-            seen.targets.0 = Some(TargetReport { outcomes, ..TargetReport::default() });
+            seen.targets = Some(TargetReport { outcomes, ..TargetReport::default() });
         });
     }
 }
@@ -243,8 +243,8 @@ fn edit_with(mesh: &mut MeshSnapshot, model: &str, epoch: u64, adjust: impl FnOn
         note: String::new(),
         forward: Arc::new(vec![forward]),
         back: vec![back],
-        kind: Since::default(),
-        replaced_urls: Since::default(),
+        kind: Default::default(),
+        replaced_urls: Default::default(),
     };
     mesh.edits.insert(0, Arc::new(record));
 }

@@ -1,6 +1,6 @@
 //! Encodes and decodes the columns of receipts and totals.
 
-use base::{Era, Since};
+use base::Era;
 use usage_store::{DAY_MS, Dimension, Dimensions, HOUR_MS, PositionedReceipt, ReceiptTotal};
 use wire::codec::{self, CodecError};
 use wire::ledger::Receipt;
@@ -74,8 +74,8 @@ pub(super) fn put_total(out: &mut Vec<u8>, total: &ReceiptTotal) {
         saved,
         prompt_cache_saved,
     } = *total;
-    let signed = prompt_cache_saved.0.cast_unsigned();
-    for number in [calls, attempts, estimated, input, cached_input, output, cost, saved.0, signed] {
+    let signed = prompt_cache_saved.cast_unsigned();
+    for number in [calls, attempts, estimated, input, cached_input, output, cost, saved, signed] {
         put_number(out, number);
     }
 }
@@ -89,8 +89,8 @@ pub(super) fn read_total(rows: &mut RowReader) -> Result<ReceiptTotal, UsageErro
         cached_input: rows.number()?,
         output: rows.number()?,
         cost: rows.number()?,
-        saved: Since(rows.number()?),
-        prompt_cache_saved: Since(rows.number()?.cast_signed()),
+        saved: rows.number()?,
+        prompt_cache_saved: rows.number()?.cast_signed(),
     })
 }
 

@@ -35,8 +35,8 @@ impl UsageRow {
             total.cached_input,
             total.output,
             total.cost,
-            total.saved.0,
-            ((total.prompt_cache_saved.0 << 1) ^ (total.prompt_cache_saved.0 >> 63)).cast_unsigned(),
+            total.saved,
+            ((total.prompt_cache_saved << 1) ^ (total.prompt_cache_saved >> 63)).cast_unsigned(),
         ]))
     }
 
@@ -58,8 +58,8 @@ impl UsageRow {
             cached_input,
             output,
             cost,
-            saved: base::Since(saved),
-            prompt_cache_saved: base::Since((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed()),
+            saved: saved,
+            prompt_cache_saved: (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed(),
         }
     }
 }
@@ -200,7 +200,7 @@ mod tests {
         let mut decoded = vec![UsageRow([9; COLUMNS])];
         Part::parse(&blob).unwrap().decode(&mut decoded);
         let total = decoded[0].total();
-        assert_eq!((total.cost, total.saved.0, total.prompt_cache_saved.0), (10, 11, 0));
+        assert_eq!((total.cost, total.saved, total.prompt_cache_saved), (10, 11, 0));
         assert_eq!(encode(&decoded).unwrap(), blob);
     }
 

@@ -72,7 +72,7 @@ fn store_with(rows: &[(u64, &str, &str)]) -> UsageStore {
     store_of(rows.iter().map(|(cost, tags, all_tags)| {
         let mut one = Receipt { cost: NanoUsd(*cost), ..receipt(1) };
         one.routing.attributes.tags = TextSet::from_lines(tags);
-        one.routing.all_tags.0 = TextSet::from_lines(all_tags);
+        one.routing.all_tags = TextSet::from_lines(all_tags);
         one
     }))
 }

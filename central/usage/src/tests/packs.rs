@@ -35,7 +35,7 @@ fn log(seeds: &[Vec<u32>]) -> Vec<EntryReceipts> {
                 } else {
                     "job:_more"
                 });
-                receipt.routing.all_tags.0 = std::mem::replace(&mut receipt.routing.attributes.tags, merged);
+                receipt.routing.all_tags = std::mem::replace(&mut receipt.routing.attributes.tags, merged);
             }
             (word("edge"), receipt)
         };

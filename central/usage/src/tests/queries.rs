@@ -241,7 +241,7 @@ fn cache_hits_sum_their_savings_and_count_for_no_provider() {
     let query = UsageQuery { by: vec![Dimension::Cache, Dimension::Provider], ..everything() };
     let groups = store.view().totals(&query).unwrap().groups;
     let rows: Vec<_> =
-        groups.iter().map(|one| (one.values.join("/"), one.total.calls, one.total.saved.0)).collect();
+        groups.iter().map(|one| (one.values.join("/"), one.total.calls, one.total.saved)).collect();
     assert_eq!(rows, [("/vendor".to_owned(), 1, 0), ("hit/".to_owned(), 3, 42)]);
     let stored = store.view().receipts_of(receipt(8).request, 9).unwrap();
     let saved: Vec<_> =

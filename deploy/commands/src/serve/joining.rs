@@ -141,7 +141,7 @@ async fn exchange(
     let request = request.map_err(CliError::local)?;
     let members = host_ports(&invitation.members);
     let grant = match join::redeem(host, &members, EXCHANGE_TIMEOUT, token, &request).await {
-        Ok(JoinResponse::Machine(grant)) => grant.0,
+        Ok(JoinResponse::Machine(grant)) => grant,
         Ok(_other) => return Err(CliError::local("central sent an unexpected response")),
         Err(failure) => {
             if !was_pending && !matches!(failure, JoinFailure::Unavailable(_)) {

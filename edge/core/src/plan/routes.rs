@@ -136,9 +136,9 @@ impl ModelCandidate {
         let dialects: Vec<_> = OtherApis::DIALECTS.into_iter().filter(is_common).collect();
         if let Some(provider) = provider {
             model.inherit_pricing(provider);
-            model.profile.0 = model.profile_at(provider);
+            model.profile = model.profile_at(provider);
         } else {
-            model.profile.0 = model.own_profile();
+            model.profile = model.own_profile();
         }
         // An engine knows which of its further paths suit the model.
         let extension = wire::catalog::Operation::Extension;

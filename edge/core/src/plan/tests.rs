@@ -216,7 +216,7 @@ fn tags_exclude_regions_and_providers_and_standby_regions_come_after_the_others(
         let mut catalog = Catalog::default();
         let mut big = model("big", &["here", "north", "south"], true);
         for (at, replica) in big.replicas.iter_mut().enumerate() {
-            let policy = Arc::make_mut(&mut replica.policy.0);
+            let policy = Arc::make_mut(&mut replica.policy);
             policy.standby = standby[at];
             policy.tags.extend(gpu.clone().into_iter().filter(|_| tagged[at]));
         }
@@ -281,7 +281,7 @@ fn offers() -> RouteTable {
         name: name("both"),
         models: vec![name("big"), name("small")],
         scoring: None,
-        policy: base::Since::default(),
+        policy: Default::default(),
     };
     catalog.groups.insert(both.name.clone(), both);
     let smart = route("smart", &["smart-alias"], RouteStrategy::Ordered, &[("both", 1)]);
@@ -306,7 +306,7 @@ fn route(title: &str, aliases: &[&str], strategy: RouteStrategy, targets: &[(&st
         targets: targets.iter().map(|&(model, weight)| RouteTarget { model: name(model), weight }).collect(),
         stale_if_error_s: None,
         last_resort: None,
-        policy: base::Since::default(),
+        policy: Default::default(),
     }
 }
 
@@ -320,7 +320,7 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         requests_per_min: None,
         tokens_per_min: None,
         authenticated: false.into(),
-        policy: base::Since::default(),
+        policy: Default::default(),
     };
     Model {
         name: name(title),
@@ -342,7 +342,7 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         timeouts: Timeouts::default(),
         limits: Limits::default(),
         serving: Arc::default(),
-        profile: base::Since::default(),
-        policy: base::Since::default(),
+        profile: Default::default(),
+        policy: Default::default(),
     }
 }

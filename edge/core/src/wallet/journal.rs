@@ -24,9 +24,9 @@ pub enum JournalRecord {
     /// Central closed this incarnation, so its records can be discarded.
     Closed(Incarnation),
     /// Credit went to another edge, or came from one.
-    Transfer(Only<4, TransferRecord>),
+    Transfer(#[serde(with = "Only::<4>")] TransferRecord),
     /// Central has applied this many transfers of an incarnation.
-    TransfersAcked(Only<4, (Incarnation, u64)>),
+    TransfersAcked(#[serde(with = "Only::<4>")] (Incarnation, u64)),
 }
 
 /// The journaled counters and ceiling of an account.
@@ -100,7 +100,7 @@ impl RecoveredJournal {
                 self.incarnations.remove(&incarnation);
                 self.transfers.remove(&incarnation);
             }
-            JournalRecord::Transfer(Only(record)) => {
+            JournalRecord::Transfer(record) => {
                 let key = (record.transfer.budget, record.transfer.window);
                 let accounts = self.incarnations.get_mut(&record.incarnation);
                 if let Some(checkpoint) = accounts.and_then(|accounts| accounts.get_mut(&key)) {
@@ -109,7 +109,7 @@ impl RecoveredJournal {
                 }
                 self.transfers.entry(record.incarnation).or_default().recover(record);
             }
-            JournalRecord::TransfersAcked(Only((incarnation, end))) => {
+            JournalRecord::TransfersAcked((incarnation, end)) => {
                 self.transfers.entry(incarnation).or_default().acknowledge(end);
             }
         }

@@ -297,7 +297,7 @@ fn each() -> Wallet {
     let mut budgets = budgets();
     for budget in budgets.values_mut().filter(|budget| budget.id == ONE) {
         budget.scope = BudgetScope::EachUser("acme".parse().unwrap(), None);
-        budget.credit.0.standing_ms = Some(0);
+        budget.credit.standing_ms = Some(0);
     }
     let mut wallet = wallet();
     wallet.install(&budgets);
@@ -561,7 +561,7 @@ pub(super) fn wallet() -> Wallet {
 fn without_standing() -> Wallet {
     let mut wallet = wallet();
     let mut one = budget(ONE);
-    one.credit.0.standing_ms = Some(0);
+    one.credit.standing_ms = Some(0);
     wallet.update_budgets([&one], []);
     wallet
 }
@@ -582,8 +582,8 @@ pub(super) fn budget(id: BudgetId) -> Budget {
         mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
-        credit: base::Since::default(),
-        user_limits: base::Since::default(),
+        credit: Default::default(),
+        user_limits: Default::default(),
     }
 }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use base::{Amount, Era, Incarnation, Mono, Only};
+use base::{Amount, Era, Incarnation, Mono};
 use serde::{Deserialize, Serialize};
 use wire::ledger::CreditGrants;
 use wire::transfers::{CreditRequest, GivenCredit, MAX_TRANSFER_ROWS, Transfer, TransferBatch, TransferSide};
@@ -78,8 +78,8 @@ impl TransferLog {
 
     /// The records that restore this log.
     pub(super) fn snapshot(&self, incarnation: Incarnation) -> impl Iterator<Item = JournalRecord> {
-        let records = self.unacked.iter().map(|record| JournalRecord::Transfer(Only(*record)));
-        std::iter::once(JournalRecord::TransfersAcked(Only((incarnation, self.acked)))).chain(records)
+        let records = self.unacked.iter().map(|record| JournalRecord::Transfer(*record));
+        std::iter::once(JournalRecord::TransfersAcked((incarnation, self.acked))).chain(records)
     }
 }
 
@@ -184,8 +184,8 @@ impl Wallet {
     pub(super) fn acknowledge_transfers(&mut self, grants: &CreditGrants) -> bool {
         let Some(log) = self.transfers.get_mut(&grants.incarnation) else { return true };
         self.urgent |= !log.unacked.is_empty();
-        log.acknowledge(grants.transfers.0.min(log.durable));
-        grants.transfers.0 >= log.end()
+        log.acknowledge(grants.transfers.min(log.durable));
+        grants.transfers >= log.end()
     }
 
     /// Whether another edge may have credit for the calls of `state`.
@@ -236,7 +236,7 @@ impl Wallet {
         let record = TransferRecord { incarnation, position: log.end(), transfer, returned };
         log.unacked.push_back(record);
         // It precedes every mark whose counters include it.
-        self.outbox.push(JournalRecord::Transfer(Only(record)));
+        self.outbox.push(JournalRecord::Transfer(record));
         self.sync(budget);
         record
     }

@@ -132,14 +132,14 @@ fn cost(price: &PriceVersion, usage: &Usage) -> u128 {
     if let Some(reported) = price.reported_cost(usage) {
         return reported.0.into();
     }
-    let service = price.service_tiers.iter().find(|service| Some(service.tier) == usage.service_tier.0);
+    let service = price.service_tiers.iter().find(|service| Some(service.tier) == usage.service_tier);
     let (plain, tiers) =
         service.map_or((&price.rates, &price.tiers), |service| (&service.rates, &service.tiers));
     let reached = tiers.iter().filter(|tier| usage.input > tier.above).max_by_key(|tier| tier.above);
     let rates: &Rates = reached.map_or(plain, |tier| &tier.rates);
-    let hour = usage.cache_write_1h.0.min(usage.cache_write);
-    let hour_rate = rates.cache_write_1h.0.unwrap_or_else(|| rates.input.saturating_add(rates.input));
-    let media = usage.media.0.map(|count| Tokens(count.into()));
+    let hour = usage.cache_write_1h.min(usage.cache_write);
+    let hour_rate = rates.cache_write_1h.unwrap_or_else(|| rates.input.saturating_add(rates.input));
+    let media = usage.media.map(|count| Tokens(count.into()));
     let input = [
         (media.cached_audio, rates.media.cached_audio.or(rates.cached_input)),
         (media.cached_image, rates.media.cached_image.or(rates.cached_input)),
@@ -156,13 +156,13 @@ fn cost(price: &PriceVersion, usage: &Usage) -> u128 {
     let output = [
         (usage.reasoning, rates.reasoning),
         (usage.audio_output, rates.audio_output),
-        (usage.image_output.0, rates.image_output.0),
+        (usage.image_output, rates.image_output),
     ];
     let millionths = token_cost(usage.input, rates.input, &input)
         .saturating_add(token_cost(usage.output, rates.output, &output))
         .saturating_add(product(usage.busy_ms.into(), rates.second) * 1_000);
     let fees = product(usage.images.into(), rates.image)
-        + product(usage.web_searches.0.into(), rates.web_search.0.unwrap_or_default())
+        + product(usage.web_searches.into(), rates.web_search.unwrap_or_default())
         + u128::from(price.extras.fees(usage).0)
         + u128::from(rates.call.0);
     millionths.div_ceil(1_000_000) + fees

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Incarnation, Mono, Only, RequestId, Tokens};
+use base::{Incarnation, Mono, RequestId, Tokens};
 use runtime::{Host, Lock};
 
 use crate::budget::spool::{ReceiptSpool, SpoolEntry};
@@ -122,7 +122,7 @@ impl IntentLog {
 
     /// Keeps a receipt until its request is billed, or its attempt has ended.
     pub(crate) fn prepare(&self, prepared: PreparedReceipt) {
-        self.with(|log| log.record(IntentRecord::Prepared(Only(Box::new(prepared)))));
+        self.with(|log| log.record(IntentRecord::Prepared(Box::new(prepared))));
     }
 
     /// The receipts that this process or an earlier one has prepared and not spooled.

@@ -34,7 +34,7 @@ impl Setup {
             ..Issuer::new("corp".parse().unwrap(), "https://idp.example".to_owned())
         };
         let mut catalog = fixtures::catalog();
-        catalog.issuers.0.insert(issuer.name.clone(), issuer);
+        catalog.issuers.insert(issuer.name.clone(), issuer);
         let verifier = TokenVerifier::new(&Host::real(), &SnapshotStore::new("here".parse().unwrap()));
         let mut setup = Self { verifier, metrics: EdgeMetrics::new(), catalog };
         setup.install(setup.with_key(1, 0));
@@ -46,7 +46,7 @@ impl Setup {
         let mut catalog = self.catalog.clone();
         let at = WallMs::from_millis(self.verifier.host.wall().as_millis() - age_ms);
         let keys = vec![TestSigner::new(signer).public_key()];
-        catalog.issuers.0.get_mut("corp").unwrap().fetched = Some(Arc::new(FetchedKeys { at, keys }));
+        catalog.issuers.get_mut("corp").unwrap().fetched = Some(Arc::new(FetchedKeys { at, keys }));
         catalog
     }
 
@@ -113,7 +113,7 @@ async fn a_remembered_token_ends_with_its_expiry_its_key_its_subject_and_its_iss
     assert!(is_remembered(&setup, 0) && !is_remembered(&setup, 600));
 
     let mut denying = setup.catalog.clone();
-    Arc::make_mut(&mut denying.issuers.0.get_mut("corp").unwrap().deny).subjects.insert("ann".to_owned());
+    Arc::make_mut(&mut denying.issuers.get_mut("corp").unwrap().deny).subjects.insert("ann".to_owned());
     for (catalog, keeps_batches) in
         [(setup.with_key(2, 0), true), (denying, false), (fixtures::catalog(), false)]
     {

@@ -219,7 +219,7 @@ impl HealthMonitor {
         loop {
             let report: HealthReport = receiver.expect(FrameKind::RPC_REPLY).await?;
             *self.heard.lock() = host.now();
-            if let Some(announcement) = *report.announcement {
+            if let Some(announcement) = report.announcement {
                 self.known.record(&self.name, &link.peer().region, announcement);
             }
             self.record(&link.peer().region, report, warned);

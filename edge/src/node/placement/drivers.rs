@@ -129,7 +129,7 @@ impl PlacementAgent {
         let gpu_gb = machine.map_or(0, |machine| machine.gpu_gb);
         let memory_gb = entry.shared_gb.unwrap_or(gpu_gb);
         let upstream_model =
-            entry.upstream_model.0.clone().unwrap_or_else(|| self.upstream_model(&placed.model));
+            entry.upstream_model.clone().unwrap_or_else(|| self.upstream_model(&placed.model));
         let values: [&dyn ToString; PLACEHOLDERS.len()] = [
             &placed.model,
             &placed.version,

@@ -158,7 +158,7 @@ impl Suspension {
         };
         let key = if let SessionOwner::Provider(key) = &copy.holder { key.clone() } else { None };
         if host.formats().supports(Feature::DurableResponses) {
-            request.locator.copy.0 = Some(Box::new(UpstreamCopy { id: provider_id.clone(), ..copy }));
+            request.locator.copy = Some(Box::new(UpstreamCopy { id: provider_id.clone(), ..copy }));
         }
         let at_provider = ProviderResponse { id: provider_id, key };
         let response = if self.is_stored { response } else { Bytes::new() };

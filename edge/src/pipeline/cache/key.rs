@@ -114,7 +114,7 @@ impl KeyInputs<'_> {
         let owner = (!base::mutant!(CacheKeyLacksTenant)).then_some(&self.caller.principal().tenant);
         hasher.add_value(&(kind, owner, identity, tenant, route, names, rule))?;
         if let Some(rule) = self.call.applied_rule().filter(|rule| !rule.target_parameters.is_empty()) {
-            hasher.add_value(&rule.target_parameters.0)?;
+            hasher.add_value(&rule.target_parameters)?;
         }
         // Only the provider can tell whether a client's credential is valid, and what its account may see.
         if let Some(credential) = self.caller.credential.as_deref() {
@@ -158,8 +158,8 @@ pub(super) fn model_version(snapshot: &ConfigSnapshot, name: &str) -> Option<Dig
     let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
     hasher.add_value(&(
         (model.upstream_name(), &model.policy.registry.build_version, &model.policy.lora),
-        (model.dialect, model.output_cap, &model.request, &model.mapping, &model.profile.0),
-        provider.map(|provider| (&provider.base_url, &provider.request, &provider.profile.0)),
+        (model.dialect, model.output_cap, &model.request, &model.mapping, &model.profile),
+        provider.map(|provider| (&provider.base_url, &provider.request, &provider.profile)),
     ))?;
     Some(hasher.finish())
 }

@@ -29,7 +29,7 @@ impl Generations {
         let policy = &catalog.tenants.get(tenant)?.policy;
         Some(Self {
             tenant: policy.cache_generation,
-            identity: policy.generation.0,
+            identity: policy.generation,
             route: route.policy.cache.as_ref().map_or(0, |cache| cache.generation),
         })
     }

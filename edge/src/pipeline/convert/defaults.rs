@@ -35,7 +35,7 @@ impl ParsedCall {
         &self,
         target: BoundedModel<'_>,
     ) -> Result<SerializedCall, ParseError> {
-        let defaults = &target.model.policy.default_parameters.0;
+        let defaults = &target.model.policy.default_parameters;
         if defaults.is_empty() {
             return self.serialize_json(target);
         }
@@ -45,13 +45,13 @@ impl ParsedCall {
                 || (REASONING_FIELDS.contains(&name)
                     && self.disabled_features.contains(&CallFeature::Reasoning))
         };
-        Arc::make_mut(&mut model.policy.0).default_parameters.0.retain(|name, _value| !is_off(name));
+        Arc::make_mut(&mut model.policy).default_parameters.retain(|name, _value| !is_off(name));
         let mut written = self.serialize_json(BoundedModel { model: &model, bound: target.bound })?;
         let is_verbatim = |name: &str| match self.operation {
             Operation::Completions => true,
             _other => name != THINKING && !is_translated(name),
         };
-        let verbatim = object(&model.policy.default_parameters.0, is_verbatim).write();
+        let verbatim = object(&model.policy.default_parameters, is_verbatim).write();
         if let Some(body) = written.body.as_bytes().and_then(|body| merged(body, &verbatim)) {
             written.body = body.into();
         }
@@ -61,7 +61,7 @@ impl ParsedCall {
 
 /// Adds the parameters to a chat request that stays in its API.
 pub(super) fn add_to_body(body: Bytes, api: ClientApi, model: &Model) -> Bytes {
-    let defaults = &model.policy.default_parameters.0;
+    let defaults = &model.policy.default_parameters;
     if defaults.is_empty() { body } else { completed(&body, api, defaults).unwrap_or(body) }
 }
 
@@ -104,7 +104,7 @@ fn completed(body: &[u8], api: ClientApi, defaults: &Defaults) -> Option<Bytes> 
 
 /// Adds the parameters to a chat call that is converted.
 pub(super) fn add_to_call(call: &mut ChatCall, model: &Model) {
-    let defaults = &model.policy.default_parameters.0;
+    let defaults = &model.policy.default_parameters;
     if defaults.is_empty() {
         return;
     }
@@ -135,7 +135,7 @@ pub(super) fn add_to_call(call: &mut ChatCall, model: &Model) {
 
 /// Whether the model's default parameters turn reasoning on; `None` if they leave it open.
 pub(super) fn reasons(model: &Model) -> Option<bool> {
-    model.policy.default_parameters.0.get(EFFORT).map(|effort| effort != r#""none""#)
+    model.policy.default_parameters.get(EFFORT).map(|effort| effort != r#""none""#)
 }
 
 /// Anthropic's API rejects reasoning beside sampling parameters or a forced tool. The client's choice wins, then reasoning.
@@ -245,7 +245,7 @@ mod tests {
         let mut model = test_kit::fixtures::model("m", "http://127.0.0.1:1");
         let given =
             json!({"thinking": {"type": "enabled", "budget_tokens": 2_048}, "temperature": 1, "seed": 7});
-        Arc::make_mut(&mut model.policy.0).default_parameters.0 = defaults(&given);
+        Arc::make_mut(&mut model.policy).default_parameters = defaults(&given);
         let body = br#"{"model": "m", "temperature": 0, "messages": [{"role": "user", "content": "a"}]}"#;
         let api = ClientApi::Openai;
         let mut call = api.read_call(UrlParams::default(), body, &mut api.losses()).unwrap();

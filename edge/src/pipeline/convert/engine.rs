@@ -91,7 +91,7 @@ impl SerializedCall {
 /// The purpose of a client's call, which carries the path of an extension.
 pub(super) fn purpose(kind: CallKind) -> CallPurpose {
     match kind {
-        CallKind::Extension(path) => CallPurpose::Extension(base::Only(path.as_str().to_owned())),
+        CallKind::Extension(path) => CallPurpose::Extension(path.as_str().to_owned()),
         _other => CallPurpose::Request,
     }
 }

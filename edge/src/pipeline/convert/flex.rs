@@ -13,7 +13,7 @@ impl ParsedCall {
             return;
         }
         let providers = catalog.providers.values().filter(|provider| {
-            line.tier.map_or(provider.policy.flex_batches.0, |tier| tier == ServiceTier::Flex)
+            line.tier.map_or(provider.policy.flex_batches, |tier| tier == ServiceTier::Flex)
         });
         self.flex_providers = providers.map(|provider| provider.name.clone()).collect();
         self.update_variants();

@@ -134,7 +134,7 @@ impl ParsedCall {
         }
         let is_only_patched = call.can_pass_through(model)
             && call.disabled_features.is_empty()
-            && model.policy.default_parameters.0.is_empty()
+            && model.policy.default_parameters.is_empty()
             && call.scanned.facts.audio.parts == 0;
         if is_only_patched && !is_large(&call.json) {
             return None;

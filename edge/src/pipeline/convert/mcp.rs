@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Name, Priority, RequestId, Since, TenantName, Tokens};
+use base::{Name, Priority, RequestId, TenantName, Tokens};
 use bytes::Bytes;
 use dialect::openai::ScannedRequest;
 use edge_core::plan::TargetAttempt;
@@ -68,13 +68,13 @@ impl McpMessage<'_> {
             _other => model.timeouts,
         };
         Some(CallHead {
-            purpose: Since(CallPurpose::Mcp(Box::new(McpCall {
+            purpose: CallPurpose::Mcp(Box::new(McpCall {
                 kind,
                 owner: request.owner.clone(),
                 headers: request.header_lines(),
-                caller: Since(self.sender.caller.clone()),
+                caller: self.sender.caller.clone(),
                 is_redirected: false,
-            }))),
+            })),
             ..sender.head(attempt, configured, elapsed, queue_timeout)?
         })
     }
@@ -111,19 +111,19 @@ impl McpSender {
             residency: self.residency.clone(),
             input: Tokens(0),
             session: None,
-            prompt: Since::default(),
-            keys: Since::default(),
-            native_responses: Since::default(),
-            is_compaction: Since::default(),
-            batch_line: Since::default(),
-            purpose: Since::default(),
-            replica_tags: Since::default(),
-            wildcard_match: Since::default(),
-            retries: Since::default(),
-            batch: Since::default(),
-            shortened: Since::default(),
-            may_retain: Since::default(),
-            credential: Since::default(),
+            prompt: Default::default(),
+            keys: Default::default(),
+            native_responses: Default::default(),
+            is_compaction: Default::default(),
+            batch_line: Default::default(),
+            purpose: Default::default(),
+            replica_tags: Default::default(),
+            wildcard_match: Default::default(),
+            retries: Default::default(),
+            batch: Default::default(),
+            shortened: Default::default(),
+            may_retain: Default::default(),
+            credential: Default::default(),
         })
     }
 }

@@ -53,7 +53,7 @@ impl ParsedCall {
             self.searches().map(|own| self.max_tool_uses().map_or(own, |most| own.min(most)))
             && searches > 0
             && !self.can_pass_through(model)
-            && model.profile.traits.for_dialect(model.dialect).web_search.0 == Some(true)
+            && model.profile.traits.for_dialect(model.dialect).web_search == Some(true)
         {
             // A chat completion has one search, which its usage does not report.
             extras.unreported = model.dialect == Dialect::Openai;

@@ -136,7 +136,7 @@ impl ParsedCall {
     /// Whether fitting depends on disabled features, on default parameters, or on the cap that limits a reasoning budget.
     fn patch_affects_fitting(&self, BoundedModel { model, bound }: BoundedModel<'_>) -> bool {
         !self.disabled_features.is_empty()
-            || !model.policy.default_parameters.0.is_empty()
+            || !model.policy.default_parameters.is_empty()
             || (self.form.api == ClientApi::Anthropic
                 && bound.wire_cap.is_some_and(|cap| Some(cap) < self.scanned.cap)
                 && !model.profile.traits.accepts_reasoning(ReasoningControl::Adaptive)

@@ -40,7 +40,7 @@ pub(crate) fn is_replaced(caller: &Caller, name: &ModelName) -> bool {
 /// Whether a provider may run such a tool for the caller.
 pub(crate) fn may_use_tool(caller: &Caller, tool: ProviderTool) -> bool {
     let principal = caller.principal();
-    match &principal.tenant_policy.provider_tools.0 {
+    match &principal.tenant_policy.provider_tools {
         Some(allowed) => allowed.contains(&tool),
         None => tool.is_allowed_by_default(
             caller.residency().regions().is_some(),

@@ -37,7 +37,7 @@ impl Dispatcher {
         state: &CallState,
     ) -> ExpectedAccount {
         if let Some(open) = state.view() {
-            head.keys.0 = route.choose_keys(&self.router, &open.caller, call, attempt);
+            head.keys = route.choose_keys(&self.router, &open.caller, call, attempt);
         }
         let key = head.keys.preferred.first().cloned();
         route.record_arms(&self.router);
@@ -46,7 +46,7 @@ impl Dispatcher {
         ExpectedAccount {
             key,
             is_for_client: matches!(
-                head.purpose.0,
+                head.purpose,
                 CallPurpose::Request | CallPurpose::Background(_) | CallPurpose::Resumption(_)
             ),
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Code, Name, Only, Priority, RequestId, Since, TenantName};
+use base::{Code, Name, Priority, RequestId, TenantName};
 use bytes::Bytes;
 use edge_core::plan::{ModelCandidate, TargetAttempt};
 use egress::Payload;
@@ -102,9 +102,9 @@ impl Dispatcher {
             Some(CallHead {
                 model: candidate.pool_name().clone(),
                 operation: Operation::Passthrough,
-                keys: Since(keys.clone()),
-                credential: Since(credential.clone()),
-                purpose: Since(CallPurpose::Passthrough(Only(Box::new(line.clone())))),
+                keys: keys.clone(),
+                credential: credential.clone(),
+                purpose: CallPurpose::Passthrough(Box::new(line.clone())),
                 ..sender.head(attempt, timeouts, elapsed, queue_timeout)?
             })
         };

@@ -1,6 +1,6 @@
 //! Asks a provider to count a call's input. Such a request is free, and has no receipt.
 
-use base::{Name, Only, Since, Tokens};
+use base::{Name, Tokens};
 use edge_core::plan::TargetAttempt;
 use runtime::BoxFuture;
 use wire::call::{CallHead, CallPurpose, RequestLine};
@@ -53,8 +53,8 @@ impl Dispatcher {
                 operation: Operation::Passthrough,
                 dialect,
                 headers: headers.clone(),
-                credential: Since(caller.credential_at(candidate)),
-                purpose: Since(CallPurpose::Passthrough(Only(Box::new(line.clone())))),
+                credential: caller.credential_at(candidate),
+                purpose: CallPurpose::Passthrough(Box::new(line.clone())),
                 ..sender.head(attempt, timeouts, elapsed, queue_timeout)?
             })
         };

@@ -48,12 +48,12 @@ impl Dispatcher {
         state: &mut CallState,
     ) -> CallResult {
         let copy = body.parts().filter(|_| {
-            planned.can_hedge(&head) && head.retries.0 != Some(0) && head.purpose.0 != CallPurpose::Shadow
+            planned.can_hedge(&head) && head.retries != Some(0) && head.purpose != CallPurpose::Shadow
         });
         let copy = copy
             .map(|_parts| Box::new((CallHead { attempt: head.attempt + 1, ..head.clone() }, body.clone())));
         let can_move = |_: &Mono| {
-            head.purpose.0 == CallPurpose::Request
+            head.purpose == CallPurpose::Request
                 && body.parts().is_some()
                 && route.has_answering_target(&self.view.load(), &self.regions)
         };

@@ -22,7 +22,7 @@ impl Dispatcher {
         call: &ParsedCall,
         route: &CallRoute,
     ) -> Option<AttemptWait<'_>> {
-        if head.batch_line.0 == Some(base::ServiceTier::Flex) {
+        if head.batch_line == Some(base::ServiceTier::Flex) {
             return None;
         }
         let is_inference = head.passthrough().is_none() && !head.is_verification();

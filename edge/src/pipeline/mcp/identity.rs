@@ -13,7 +13,7 @@ use crate::pipeline::request::CallRequest;
 
 /// The setting `forward` of `server`, in the configuration that authenticated `caller`.
 pub(super) fn forwarding<'a>(caller: &'a Caller, server: &ServerName) -> Option<&'a McpForwarding> {
-    caller.snapshot().all_routes().mcp_server(server.as_str())?.settings().forward.0.as_ref()
+    caller.snapshot().all_routes().mcp_server(server.as_str())?.settings().forward.as_ref()
 }
 
 /// `None` if `server` is not told about callers. `sent` are the client's headers.

@@ -62,7 +62,7 @@ impl CatalogRefreshers {
                     catalogs.entry(name.clone()).or_insert_with(|| ServerCatalog::new(ToolApproval::Any));
                 catalog.approval = approval(routes.settings());
                 catalog.is_personal = routes.settings().forward.is_some();
-                catalog.keeps_stateless = routes.settings().keep_stateless.0;
+                catalog.keeps_stateless = routes.settings().keep_stateless;
             }
         });
         let mut before = std::mem::take(&mut self.0);

@@ -78,7 +78,7 @@ fn hop_failure(summary: &CallSummary<'_>, target: &TargetAttempt, index: usize, 
     let upstream = summary.settled().and_then(|settled| {
         let hop = settled.attempts.hops.get(index)?;
         let note = settled.attempts.notes.iter().find(|(at, _note)| *at == index).map(|(_at, note)| note);
-        let is_of_key = code == Code::UpstreamAuth || note.is_some_and(|note| note.is_account_limit.0);
+        let is_of_key = code == Code::UpstreamAuth || note.is_some_and(|note| note.is_account_limit);
         (note.is_some() || hop.upstream != *target_node(&target.path, &hop.node)).then(|| UpstreamFailure {
             status: note.and_then(|note| note.status),
             message: note.map(|note| note.message.replace(char::is_control, " ")).unwrap_or_default(),

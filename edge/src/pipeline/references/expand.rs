@@ -144,7 +144,7 @@ impl Request {
             is_store_explicit: json.get(STORE).is_some_and(Value::is_true),
             residency: chain.iter().fold(Residency::default(), |all, one| all.intersect(&one.residency)),
             // A turn holds those of its predecessors too.
-            confinements: chain.last().map(|last| last.confinements.0.clone()).unwrap_or_default(),
+            confinements: chain.last().map(|last| last.confinements.clone()).unwrap_or_default(),
             has_references: items.iter().any(|item| item.is_bare),
             chain,
             history_len: 0,
@@ -288,7 +288,7 @@ impl Expansion {
                 None => Some(json.clone()),
                 Some((id, Some(record))) => {
                     self.residency = self.residency.intersect(&record.residency);
-                    for confinement in &record.confinements.0 {
+                    for confinement in &record.confinements {
                         confinement.add_to(&mut self.confinements);
                     }
                     match record.turn.as_ref().filter(|_turn| is_bare) {

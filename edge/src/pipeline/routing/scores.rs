@@ -241,7 +241,7 @@ impl Drop for ScoredAttempt<'_> {
 }
 
 fn is_measured(candidate: &ModelCandidate, head: &CallHead, context: ScoreContext) -> bool {
-    (candidate.is_measured || context.is_measured) && head.purpose.0 != wire::call::CallPurpose::Shadow
+    (candidate.is_measured || context.is_measured) && head.purpose != wire::call::CallPurpose::Shadow
 }
 
 pub(super) fn expected_cost(candidate: &ModelCandidate, bound: &CostBound) -> Option<NanoUsd> {

@@ -73,7 +73,7 @@ impl CallBill {
         let price = open.price();
         let cost = price
             .map(|price| price.cost(&usage))
-            .or(usage.reported_cost.0)
+            .or(usage.reported_cost)
             .filter(|_| worked)
             .unwrap_or_default();
         let pays = |unit| if worked { amount(unit, &usage, cost) } else { Amount::ZERO };
@@ -130,7 +130,7 @@ impl OpenCall {
             Some(_) => (bound.likely, bound.likely),
             None => (usage.input, usage.audio_input),
         };
-        let reported_cost = self.price().map_or(usage.reported_cost.0, |price| price.reported_cost(&usage));
+        let reported_cost = self.price().map_or(usage.reported_cost, |price| price.reported_cost(&usage));
         let reported_cost = reported_cost.filter(|_cost| !base::mutant!(ReportedCostIgnored)).into();
         let mut usage = bound.extras.complete(Usage {
             input,
@@ -141,7 +141,7 @@ impl OpenCall {
             ..usage
         });
         // A cost must follow from its receipt, which names a geography only from this level on.
-        usage.regional.0.take_if(|_| !self.services.node.host.formats().supports(Feature::RegionalSurcharge));
+        usage.regional.take_if(|_| !self.services.node.host.formats().supports(Feature::RegionalSurcharge));
         usage
     }
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use base::{Mono, NanoUsd, Since, Tokens, ToolUses, Usage};
+use base::{Mono, NanoUsd, Tokens, ToolUses, Usage};
 use edge_core::bound::CostBound;
 use edge_core::estimate::Calibration;
 use edge_core::generation::max_output;
@@ -73,12 +73,9 @@ impl OpenCall {
                 ..Usage::of_text(input, output)
             },
             // A cost that was reported before the end does not cover the later output.
-            Some(partial) => Usage {
-                output,
-                reasoning: partial.reasoning.min(output),
-                reported_cost: Since(None),
-                ..partial
-            },
+            Some(partial) => {
+                Usage { output, reasoning: partial.reasoning.min(output), reported_cost: None, ..partial }
+            }
             None => Usage::of_text(input, output),
         }
     }
@@ -155,7 +152,7 @@ impl OpenCall {
         let text = self.billing.output.as_ref().unwrap_or(&empty);
         // Anthropic's API reports only before and after all text.
         let assumed = if self.dialect() == Some(Dialect::Anthropic) { text.bytes() } else { 0 };
-        let unreported = tail.unreported_bytes.0.unwrap_or(assumed).min(partial.output.0);
+        let unreported = tail.unreported_bytes.unwrap_or(assumed).min(partial.output.0);
         Tokens(partial.output.0 - unreported).saturating_add(text.tokens_of(unreported, calibration))
     }
 
@@ -200,7 +197,7 @@ impl OpenCall {
     /// reports its input first, and that can be 0.
     pub(super) fn has_only_tools(&self, usage: &Usage) -> bool {
         usage.input == Tokens(0)
-            && (usage.web_searches.0 > 0 || usage.tool_uses.0 != ToolUses::NONE)
+            && (usage.web_searches > 0 || usage.tool_uses != ToolUses::NONE)
             && self.dialect() != Some(Dialect::Anthropic)
     }
 

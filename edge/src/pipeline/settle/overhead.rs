@@ -45,7 +45,7 @@ impl OpenCall {
         let mut receipt = Receipt {
             kind: ReceiptKind::Overhead,
             tenant: TenantName::mesh(),
-            tenant_generation: base::Since(0),
+            tenant_generation: 0,
             app: Name::mesh(),
             key: Name::mesh(),
             scenario: None,
@@ -53,8 +53,8 @@ impl OpenCall {
             attempts: 1,
             ..self.receipt(bill, outcome, code)
         };
-        receipt.routing.all_tags = base::Since::default();
-        receipt.routing.attributes = base::Since::default();
+        receipt.routing.all_tags = Default::default();
+        receipt.routing.attributes = Default::default();
         self.services.reporter.metrics.charged_at_provider(&receipt);
         let tokens = bill.usage.input.saturating_add(bill.usage.output);
         let cost = bill.cost;

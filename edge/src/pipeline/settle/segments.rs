@@ -199,7 +199,7 @@ impl OpenCall {
         let Some(closed) = self.segments.as_ref().filter(|closed| closed.prefill.is_some()) else { return };
         let head = &mut outbound.head;
         (head.tokens, head.input) = (closed.next_bound.likely_tokens(), closed.next_bound.likely);
-        head.purpose.0 = CallPurpose::Continuation(closed.failed_replicas.clone());
+        head.purpose = CallPurpose::Continuation(closed.failed_replicas.clone());
         outbound.translation = None;
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Mono, Name, Only, Since, TenantName, WallMs};
+use base::{Feature, Mono, Name, TenantName, WallMs};
 use futures_util::future::join_all;
 use wire::control::NodeAddr;
 use wire::responses::{StoreQuery, StoreRecord, StoreRequest};
@@ -86,9 +86,8 @@ async fn fetch(store: &ResponseStore, edge: &NodeAddr, progress: &mut Progress) 
     let host = &store.node.host;
     loop {
         let asked = host.wall();
-        let query = StoreQuery::Deletions(Only(progress.since));
-        let request =
-            StoreRequest { tenant: TenantName::mesh(), query, caller: Since(None), has_bucket: Since(true) };
+        let query = StoreQuery::Deletions(progress.since);
+        let request = StoreRequest { tenant: TenantName::mesh(), query, caller: None, has_bucket: true };
         let records = remote::ask(store, edge, &request, Duration::ZERO).await?.records;
         let more = records.last().map(|last| last.created).filter(|_last| records.len() >= PAGE);
         records

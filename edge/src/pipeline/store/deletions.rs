@@ -98,7 +98,7 @@ impl ResponseStore {
 
 /// A server may give a deleted response's id to a later one.
 fn covers(tombstone: &StoreRecord, record: &StoreRecord) -> bool {
-    let is_own = match &tombstone.owner.0 {
+    let is_own = match &tombstone.owner {
         Some(owner) => record.belongs_to(owner),
         None => record.tenant_id() == tombstone.tenant_id(),
     };

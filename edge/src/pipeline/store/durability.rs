@@ -205,7 +205,7 @@ impl ResponseStore {
         let mut found = Vec::new();
         let ids = match query {
             StoreQuery::Find(ids) => ids.as_slice(),
-            StoreQuery::Head(id) => std::slice::from_ref(&id.0),
+            StoreQuery::Head(id) => std::slice::from_ref(id),
             StoreQuery::Chain(_)
             | StoreQuery::Foreign(_)
             | StoreQuery::Delete(_)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Only, WallMs};
+use base::{Feature, WallMs};
 use wire::catalog::Residency;
 use wire::responses::{StoreQuery, StoreRecord};
 use wire::stored::ObjectOwner;
@@ -164,7 +164,7 @@ impl<'a> Lookup<'a> {
             let ids = vec![id.to_owned()];
             let has_heads = self.store.node.host.formats().supports(Feature::DurableResponses);
             let query =
-                if has_heads { StoreQuery::Head(Only(id.to_owned())) } else { StoreQuery::Find(ids.clone()) };
+                if has_heads { StoreQuery::Head(id.to_owned()) } else { StoreQuery::Find(ids.clone()) };
             Box::pin(self.fetch(query, &ids)).await?;
         }
         self.response(id)

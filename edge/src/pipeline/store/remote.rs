@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Name, RegionName, Since, WallMs};
+use base::{Feature, Name, RegionName, WallMs};
 use mesh::{FrameReceiver, FrameSender, GONE_AFTER, MeshError, NodeIdentity};
 use wire::codec;
 use wire::control::NodeAddr;
@@ -66,7 +66,7 @@ impl<'a> Replies<'a> {
     pub(super) async fn receive(&mut self, store: &ResponseStore) -> Option<StoreReply> {
         let (edge, reply) = self.next().await?;
         store.bucket_edges.lock().remove(&edge.name);
-        match reply.bucket_answered.0 {
+        match reply.bucket_answered {
             Some(true) => {
                 store.bucket_edges.lock().insert(edge.name);
                 self.covered.insert(edge.region);
@@ -132,12 +132,10 @@ async fn repeat_deletions(store: &ResponseStore, edge: &NodeAddr) {
     let missed = store.missed_deletions.lock().missed_by(&edge.name);
     for (owner, id) in missed {
         // The edge may have written its copy to the bucket in the meantime.
-        let request = StoreRequest {
-            has_bucket: Since(false),
-            ..request(store, &owner, StoreQuery::Delete(id.clone()))
-        };
+        let request =
+            StoreRequest { has_bucket: false, ..request(store, &owner, StoreQuery::Delete(id.clone())) };
         let reply = ask(store, edge, &request, Duration::ZERO).await;
-        if reply.is_none_or(|reply| reply.bucket_answered.0 == Some(false)) {
+        if reply.is_none_or(|reply| reply.bucket_answered == Some(false)) {
             return;
         }
         store.missed_deletions.lock().confirm(&edge.name, owner, id);
@@ -145,8 +143,8 @@ async fn repeat_deletions(store: &ResponseStore, edge: &NodeAddr) {
 }
 
 fn request(store: &ResponseStore, owner: &ObjectOwner, query: StoreQuery) -> StoreRequest {
-    let caller = Since(Some(owner.clone()));
-    let has_bucket = Since(store.shared.is_some());
+    let caller = Some(owner.clone());
+    let has_bucket = store.shared.is_some();
     StoreRequest { tenant: owner.tenant.name.clone(), query, caller, has_bucket }
 }
 
@@ -201,16 +199,16 @@ async fn answer(
     let mut reply = StoreReply::default();
     // A request for deletions has no caller.
     let owner =
-        caller.0.unwrap_or_else(|| ObjectOwner { tenant: tenant.into(), app: Name::mesh(), user: None });
+        caller.unwrap_or_else(|| ObjectOwner { tenant: tenant.into(), app: Name::mesh(), user: None });
     // Both the tenant's present residency and that of the call which made a record must allow the peer's region.
     let known = snapshot.catalog().tenant(&owner.tenant);
     let is_allowed = known.is_some_and(|known| known.steering.residency.allows(&peer.region));
     let mut in_bucket = None;
     if let Some(shared) =
-        store.shared.as_ref().filter(|_shared| !has_bucket.0 || peer.region != store.node.region)
+        store.shared.as_ref().filter(|_shared| !has_bucket || peer.region != store.node.region)
     {
         let result = query_bucket(store, shared, &owner, &query).await;
-        reply.bucket_answered = Since(Some(result.is_ok()));
+        reply.bucket_answered = Some(result.is_ok());
         in_bucket = result.unwrap_or_default();
     }
     let get = |id: &String| {
@@ -227,7 +225,7 @@ async fn answer(
         StoreQuery::Head(id) => {
             reply
                 .records
-                .extend(store.get(&owner, &id.0).filter(|_record| is_allowed).map(|one| table::head(&one)));
+                .extend(store.get(&owner, &id).filter(|_record| is_allowed).map(|one| table::head(&one)));
         }
         StoreQuery::Foreign(ids) => reply.matched = store.foreign(&owner, &ids).cloned().or(in_bucket),
         StoreQuery::Delete(id) => {
@@ -235,7 +233,7 @@ async fn answer(
             let is_known = store.node.host.formats().supports(Feature::DurableResponses);
             reply.matched = store.delete(&owner, &id, is_known).await?.then_some(id).or(in_bucket);
         }
-        StoreQuery::Deletions(since) => reply.records = catch_up::page(store, since.0),
+        StoreQuery::Deletions(since) => reply.records = catch_up::page(store, since),
     }
     Ok(reply)
 }

@@ -64,7 +64,7 @@ pub(super) struct RecordTable {
 pub(crate) fn size(record: &StoreRecord) -> usize {
     let ids: usize = record.ids.iter().map(|id| 2 * id.len() + ITEM_OVERHEAD_BYTES).sum();
     let items =
-        record.turn.iter().flat_map(|turn| turn.input.iter().chain([&turn.response]).chain(&turn.sealed.0));
+        record.turn.iter().flat_map(|turn| turn.input.iter().chain([&turn.response]).chain(&turn.sealed));
     RECORD_OVERHEAD_BYTES + ids + items.map(|item| item.len() + ITEM_OVERHEAD_BYTES).sum::<usize>()
 }
 

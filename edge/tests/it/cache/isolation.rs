@@ -60,7 +60,7 @@ async fn the_sweep_frees_the_entries_of_a_purged_tenant_only() {
     let other = world.caller().with_key("sk-other");
     tokio::join!(other.chat(CHAT), async { world.caller().chat(CHAT).await });
     let mut purged = catalog(&server, CACHE, "", "");
-    Arc::make_mut(&mut purged.tenants.get_mut("acme").unwrap().policy.0).cache_generation += 1;
+    Arc::make_mut(&mut purged.tenants.get_mut("acme").unwrap().policy).cache_generation += 1;
     world.install(2, purged).await;
     skip_to_next_sweep().await;
     until(async || (counts(&world).await.entries < 2).then_some(())).await;
@@ -87,10 +87,9 @@ prompts: [{{name: p, current: 1, versions: {{1: p{prompt}}}}}]"
         ..all.keys.get("k1").unwrap().clone()
     };
     all.keys.insert(second.name.clone(), second);
-    Arc::make_mut(&mut all.routes.get_mut("r").unwrap().policy.0).cache.as_mut().unwrap().generation =
-        of_route;
+    Arc::make_mut(&mut all.routes.get_mut("r").unwrap().policy).cache.as_mut().unwrap().generation = of_route;
     for tenant in ["acme", "other"] {
-        Arc::make_mut(&mut all.tenants.get_mut(tenant).unwrap().policy.0).cache_generation = of_tenants;
+        Arc::make_mut(&mut all.tenants.get_mut(tenant).unwrap().policy).cache_generation = of_tenants;
     }
     all
 }

@@ -12,9 +12,9 @@ async fn a_caller_lists_and_calls_only_what_its_tenant_app_and_key_allow() {
     gateway
         .reconfigure(|catalog| {
             let app = catalog.apps.get_mut(&("acme".parse().unwrap(), "web".parse().unwrap())).unwrap();
-            Arc::make_mut(app.policy.0.get_or_insert_default()).mcp = Some(tools(&["old/*"]));
+            Arc::make_mut(app.policy.get_or_insert_default()).mcp = Some(tools(&["old/*"]));
             for key in ["k1", "k3"] {
-                Arc::make_mut(catalog.keys.get_mut(key).unwrap().policy.0.get_or_insert_default()).mcp =
+                Arc::make_mut(catalog.keys.get_mut(key).unwrap().policy.get_or_insert_default()).mcp =
                     Some(tools(&["*/ec*"]));
             }
         })
@@ -36,7 +36,7 @@ async fn a_server_of_another_tenant_or_outside_the_residency_does_not_exist() {
         add_server(catalog, "far", &server);
         add_server(catalog, "private", &server);
         catalog.models.get_mut("far").unwrap().replicas[0].region = "there".parse().unwrap();
-        Arc::make_mut(&mut catalog.models.get_mut("private").unwrap().policy.0).audience.0 =
+        Arc::make_mut(&mut catalog.models.get_mut("private").unwrap().policy).audience.0 =
             ["other".parse().unwrap()].into();
         Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().steering).residency =
             ["here".parse().unwrap()].into_iter().collect();

@@ -38,7 +38,7 @@ async fn a_reversibly_masked_value_reaches_only_a_private_server() {
     let gateway = TestGateway::start(|catalog| {
         let yaml = "guardrails: [{name: g, reversible: true, stages: [request], rules: [{name: a, detect: email, action: mask}]}]";
         catalog.guardrails = stage::catalog(yaml).guardrails;
-        Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0).caller.guardrails = vec!["g".parse().unwrap()];
+        Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy).caller.guardrails = vec!["g".parse().unwrap()];
         // No edge is in this region, so nothing calls the host.
         let replicas = &mut catalog.models.get_mut("old").unwrap().replicas;
         let name = "outside".parse().unwrap();
@@ -64,7 +64,7 @@ async fn a_tool_call_keeps_the_tags_that_an_external_guard_has_passed() {
         let yaml = format!("guardrails: [{{name: g, stages: [request], external: {external}}}]");
         catalog.guardrails = stage::catalog(&yaml).guardrails;
         let tenant = catalog.tenants.get_mut("acme").unwrap();
-        Arc::make_mut(&mut tenant.policy.0).caller.guardrails = vec!["g".parse().unwrap()];
+        Arc::make_mut(&mut tenant.policy).caller.guardrails = vec!["g".parse().unwrap()];
     })
     .await;
     let call = stage::with(gateway.client.tool_call("new__echo", "hi"), "x-portolan-tags", "team:ads");
@@ -81,7 +81,7 @@ async fn guarded(stage: &str) -> TestGateway {
         catalog.guardrails =
             stage::catalog(&format!("guardrails: [{{name: g, stages: [{stage}], rules: {rules}}}]"))
                 .guardrails;
-        Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0).caller.guardrails =
+        Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy).caller.guardrails =
             vec!["g".parse().unwrap()];
     })
     .await

@@ -10,7 +10,7 @@ async fn only_a_server_that_asks_learns_the_caller_and_its_refusal_of_one_harms_
     let client = &gateway.client;
     let headers = [("x-grant".to_owned(), "x-wiki-token".to_owned())].into();
     let forward = McpForwarding { identity: true, headers, ..McpForwarding::default() };
-    gateway.reconfigure(|catalog| settings(catalog, "old").forward.0 = Some(forward)).await;
+    gateway.reconfigure(|catalog| settings(catalog, "old").forward = Some(forward)).await;
     catalogs::refresh(&gateway, "old").await;
     gateway.old.state.lock().required_header = Some("x-grant");
     catalogs::refresh(&gateway, "old").await;
@@ -40,7 +40,7 @@ async fn an_api_key_is_neither_forwarded_nor_replaced_by_the_gateways_credential
     let gateway = TestGateway::start(|_catalog| {}).await;
     for usage in [McpTokenUse::Unchanged, McpTokenUse::Exchange] {
         let forward = McpForwarding { token: Some(usage), ..McpForwarding::default() };
-        gateway.reconfigure(|catalog| settings(catalog, "new").forward.0 = Some(forward)).await;
+        gateway.reconfigure(|catalog| settings(catalog, "new").forward = Some(forward)).await;
 
         let refused = gateway.client.call("new__echo").await;
         assert!(error(&refused).contains("send a JWT"), "{refused}");

@@ -28,7 +28,7 @@ impl CallerKind {
             Self::Key => {}
             Self::PersonalKey => bind_key_to_person(catalog),
             Self::OwnCredential => {
-                catalog.providers.get_mut("vendor").unwrap().auth = Auth::Client(base::Only(()));
+                catalog.providers.get_mut("vendor").unwrap().auth = Auth::Client(());
             }
         }
     }
@@ -69,7 +69,7 @@ fn bind_key_to_person(catalog: &mut Catalog) {
     catalog.issuers = with_issuer.issuers;
     let mut app = catalog.apps.values().next().unwrap().clone();
     app.name = PERSONAL_APP.parse().unwrap();
-    app.personal_keys.0 = Some(Arc::new(PersonalKeys {
+    app.personal_keys = Some(Arc::new(PersonalKeys {
         issuer: "corp".parse().unwrap(),
         everyone: true,
         groups: Vec::new(),
@@ -89,6 +89,6 @@ fn bind_key_to_person(catalog: &mut Catalog) {
     };
     let key = catalog.keys.get_mut("k").unwrap();
     key.app = app.name.clone();
-    key.edit_lifecycle(|lifecycle| lifecycle.person.0 = Some(Arc::new(person)));
+    key.edit_lifecycle(|lifecycle| lifecycle.person = Some(Arc::new(person)));
     catalog.apply(Change::Put(CatalogObject::App(app)));
 }

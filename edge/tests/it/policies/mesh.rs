@@ -144,7 +144,7 @@ impl PolicyEdge {
             catalog.budgets.insert(budget.name.clone(), budget);
         }
         if self.path == Path::Canary {
-            Arc::make_mut(&mut catalog.models.get_mut("own").unwrap().policy.0).rollouts =
+            Arc::make_mut(&mut catalog.models.get_mut("own").unwrap().policy).rollouts =
                 vec![Arc::new(rollout())];
         }
         for world in self.abroad.iter().chain(&self.siblings).chain([&self.world]) {
@@ -156,15 +156,15 @@ impl PolicyEdge {
     fn add_wildcard(&self, catalog: &mut Catalog) {
         use wire::catalog::policy::listing::{ModelFacts, StoredFacts};
         let mut all = catalog.models.get("other").unwrap().clone();
-        let policy = Arc::make_mut(&mut all.policy.0);
+        let policy = Arc::make_mut(&mut all.policy);
         match self.naming {
             Naming::Configured => return,
             Naming::Short => drop(catalog.models.remove(&all.name)),
             Naming::Dated => policy.audience.0.clear(),
         }
         let models = [("other".to_owned(), ModelFacts::default())].into();
-        policy.registry.catalogue.0.stored = Some(Arc::new(StoredFacts { models, ..StoredFacts::default() }));
-        policy.registry.catalogue.0.short_names = true;
+        policy.registry.catalogue.stored = Some(Arc::new(StoredFacts { models, ..StoredFacts::default() }));
+        policy.registry.catalogue.short_names = true;
         all.name = "any-*".parse().unwrap();
         all.upstream_model = Some("*".to_owned());
         catalog.models.insert(all.name.clone(), all);

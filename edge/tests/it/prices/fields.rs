@@ -175,7 +175,7 @@ async fn the_surcharge_of_a_geography_is_charged_as_the_response_names_it() {
     let end =
         json!({"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": {"output_tokens": 2}});
     assert_eq!(rig.stream(MESSAGES, &json!({}), &[start, end]).await.cost, 33);
-    assert_eq!(rig.stage.receipt(rig.receipts).await.usage.regional.0, Some(true));
+    assert_eq!(rig.stage.receipt(rig.receipts).await.usage.regional, Some(true));
 }
 
 #[tokio::test]
@@ -300,7 +300,7 @@ fn an_offered_model_has_the_default_prices_of_its_provider() {
     let model = hosted("anthropic", &format!("{PRICE}, {LIMITS}, dialect: anthropic"));
     let price = &model.price.unwrap().versions[0];
     let fast = price.service_price(ServiceTier::Fast).unwrap().rates;
-    assert_eq!((fast.output.0, fast.web_search.0), (2 * price.rates.output.0, Some(NanoUsd(10_000_000))));
+    assert_eq!((fast.output.0, fast.web_search), (2 * price.rates.output.0, Some(NanoUsd(10_000_000))));
 }
 
 /// A model of a provider with this preset, as an edge offers it.
@@ -352,7 +352,7 @@ impl Rig {
         let lost = told.headers.get("x-portolan-lost").map_or("", |lost| lost.to_str().unwrap());
         let paths: Vec<_> = lost.split("; ").filter_map(|loss| loss.split(' ').next()).collect();
         let sent = serde_json::from_slice(sent.body()).unwrap();
-        Seen { sent, lost: paths.join(" "), cost: receipt.cost.0, tier: receipt.usage.service_tier.0 }
+        Seen { sent, lost: paths.join(" "), cost: receipt.cost.0, tier: receipt.usage.service_tier }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Completes a price that an operator has typed from the list price of its model.
 
 use super::{LongInputTier, Price, PriceVersion, Rates, ServicePrice, ratio};
-use crate::{HostedTool, MediaInput, NanoUsd, Since};
+use crate::{HostedTool, MediaInput, NanoUsd};
 
 impl Price {
     /// This price with the rates, tiers and fees that it leaves out taken from `listed`. Token rates change in proportion to
@@ -23,18 +23,18 @@ impl PriceVersion {
     fn completed(&self, listed: &Self) -> Self {
         let mut version = self.clone();
         complete(&mut version.rates, &mut version.tiers, (&listed.rates, &listed.tiers));
-        for own in &mut version.service_tiers.0 {
+        for own in &mut version.service_tiers {
             complete(&mut own.rates, &mut own.tiers, listed.rates_of(Some(own.tier)));
         }
         let omitted =
             listed.service_tiers.iter().filter(|service| self.service_price(service.tier).is_none());
-        version.service_tiers.0.extend(omitted.map(|service| ServicePrice {
+        version.service_tiers.extend(omitted.map(|service| ServicePrice {
             tier: service.tier,
             rates: service.rates.changed_like(&listed.rates, &self.rates),
             tiers: changed_tiers(&service.tiers, &listed.rates, &self.rates),
         }));
-        version.service_tiers.0.sort_by_key(|service| service.tier);
-        let mut fees = listed.extras.0.clone();
+        version.service_tiers.sort_by_key(|service| service.tier);
+        let mut fees = listed.extras.clone();
         // Searches are charged by the query or by the response, and never both.
         fees.tools
             .retain(|tool, _fee| *tool != HostedTool::GroundedPrompt || self.rates.web_search.is_none());
@@ -66,14 +66,14 @@ impl Rates {
             audio_input: self.audio_input.or(other.audio_input),
             reasoning: self.reasoning.or(other.reasoning),
             audio_output: self.audio_output.or(other.audio_output),
-            cache_write_1h: Since(self.cache_write_1h.or(other.cache_write_1h.0)),
-            image_output: Since(self.image_output.or(other.image_output.0)),
-            media: Since(MediaInput {
+            cache_write_1h: self.cache_write_1h.or(other.cache_write_1h),
+            image_output: self.image_output.or(other.image_output),
+            media: MediaInput {
                 image_input: self.media.image_input.or(other.media.image_input),
                 video_input: self.media.video_input.or(other.media.video_input),
                 cached_audio: self.media.cached_audio.or(other.media.cached_audio),
                 cached_image: self.media.cached_image.or(other.media.cached_image),
-            }),
+            },
             ..other
         }
     }
@@ -87,7 +87,7 @@ impl Rates {
             image: fee(own.image, self.image),
             second: fee(own.second, self.second),
             call: fee(own.call, self.call),
-            web_search: Since(own.web_search.or(self.web_search.0)),
+            web_search: own.web_search.or(self.web_search),
             ..self.mapped(scale(own.input, listed.input), scale(own.output, listed.output))
         }
     }

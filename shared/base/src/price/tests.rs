@@ -80,9 +80,9 @@ fn the_latest_version_that_has_begun_is_in_force() {
 fn a_one_hour_cache_write_costs_twice_the_input_and_is_held_only_when_requested() {
     let rates =
         Rates { input: NanoUsd(4_000_000), cache_write: Some(NanoUsd(5_000_000)), ..Rates::default() };
-    let usage = Usage { cache_write: Tokens(30), cache_write_1h: Since(Tokens(20)), ..text(100, 0) };
+    let usage = Usage { cache_write: Tokens(30), cache_write_1h: Tokens(20), ..text(100, 0) };
     assert_eq!(rates.cost(&usage), NanoUsd(20 * 8 + 10 * 5 + 70 * 4));
-    let given = Rates { cache_write_1h: Since(Some(NanoUsd(7_000_000))), ..rates };
+    let given = Rates { cache_write_1h: Some(NanoUsd(7_000_000)), ..rates };
     assert_eq!(given.cost(&usage), NanoUsd(20 * 7 + 10 * 5 + 70 * 4));
     let price = PriceVersion { rates, ..PriceVersion::default() };
     assert_eq!([price.upper_bound(&text(100, 0)), price.upper_bound(&usage)], [NanoUsd(500), NanoUsd(800)]);
@@ -93,11 +93,10 @@ fn a_service_tier_scales_tokens_and_leaves_fees() {
     let rates = Rates { input: NanoUsd(10_000_000), call: NanoUsd(1), ..Rates::default() };
     let long = LongInputTier { above: Tokens(100), rates: Rates { input: NanoUsd(20_000_000), ..rates } };
     let mut price = PriceVersion { rates, tiers: vec![long], ..PriceVersion::default() };
-    price.service_tiers.0 =
+    price.service_tiers =
         vec![price.scaled(ServiceTier::Flex, 500), price.scaled(ServiceTier::Priority, 1_800)];
     price.default_web_search(NanoUsd(7));
-    let usage =
-        |input, tier| Usage { service_tier: Since(Some(tier)), web_searches: Since(2), ..text(input, 0) };
+    let usage = |input, tier| Usage { service_tier: Some(tier), web_searches: 2, ..text(input, 0) };
     let costs = |input| ServiceTier::ALL.map(|tier| price.cost(&usage(input, tier)).0 - 15);
     assert_eq!(costs(10), [100, 50, 180, 100, 100]);
     assert_eq!(costs(200), [4_000, 2_000, 7_200, 4_000, 4_000]);
@@ -116,12 +115,12 @@ proptest! {
         let most = Usage {
             images: usage.images + more.2,
             busy_ms: usage.busy_ms + more.3,
-            cache_write_1h: Since(usage.cache_write_1h.0.min(Tokens(1))),
-            web_searches: Since(usage.web_searches.0 + more.2),
+            cache_write_1h: usage.cache_write_1h.min(Tokens(1)),
+            web_searches: usage.web_searches + more.2,
             service_tier: usage.service_tier,
             ..text(usage.input.0 + more.0, usage.output.0 + more.1)
         };
-        let usage = Usage { service_tier: Since(usage.service_tier.0.filter(|_| !downgraded)), ..usage };
+        let usage = Usage { service_tier: usage.service_tier.filter(|_| !downgraded), ..usage };
         prop_assert!(version.cost(&usage) <= version.upper_bound(&most));
     }
 
@@ -130,10 +129,10 @@ proptest! {
     fn a_cost_is_the_sum_of_its_tokens(rates in rates(), usage in small_usage()) {
         let of = |rate: Option<NanoUsd>, plain: NanoUsd| u128::from(rate.unwrap_or(plain).0);
         let mut kinds = vec![of(None, rates.input); usize::try_from(usage.input.0).unwrap()];
-        let for_an_hour = usage.cache_write_1h.0.min(usage.cache_write);
+        let for_an_hour = usage.cache_write_1h.min(usage.cache_write);
         let marked = [
             (usage.cached_input, rates.cached_input),
-            (for_an_hour, rates.cache_write_1h.0.or(Some(NanoUsd(rates.input.0 * 2)))),
+            (for_an_hour, rates.cache_write_1h.or(Some(NanoUsd(rates.input.0 * 2)))),
             (Tokens(usage.cache_write.0 - for_an_hour.0), rates.cache_write),
             (usage.audio_input, rates.audio_input),
         ];
@@ -143,14 +142,14 @@ proptest! {
         let marked = [
             (usage.reasoning, rates.reasoning),
             (usage.audio_output, rates.audio_output),
-            (usage.image_output.0, rates.image_output.0),
+            (usage.image_output, rates.image_output),
         ];
         let places = marked.iter().flat_map(|(count, rate)| (0..count.0).map(move |_| *rate));
         written.iter_mut().zip(places).for_each(|(kind, rate)| *kind = of(rate, rates.output));
         let millionths: u128 = kinds.iter().chain(&written).sum::<u128>()
             + u128::from(usage.busy_ms) * u128::from(rates.second.0) * 1_000;
         let pieces = u128::from(usage.images) * u128::from(rates.image.0) + u128::from(rates.call.0);
-        let fees = u128::from(usage.web_searches.0) * of(rates.web_search.0, NanoUsd(0));
+        let fees = u128::from(usage.web_searches) * of(rates.web_search, NanoUsd(0));
         let whole = millionths.div_ceil(1_000_000) + pieces + fees;
         prop_assert_eq!(u128::from(rates.cost(&usage).0), whole.min(u64::MAX.into()));
     }
@@ -169,7 +168,7 @@ fn rates() -> impl Strategy<Value = Rates> {
     let plain = (amount(), amount(), amount(), amount(), amount());
     (plain, [kind(), kind(), kind(), kind(), kind()], [kind(), kind(), kind()]).prop_map(
         |(plain, kinds, more)| {
-            let [cache_write_1h, image_output, web_search] = more.map(Since);
+            let [cache_write_1h, image_output, web_search] = more;
             let (input, output, image, second, call) = plain;
             let [cached_input, cache_write, audio_input, reasoning, audio_output] = kinds;
             Rates {
@@ -186,7 +185,7 @@ fn rates() -> impl Strategy<Value = Rates> {
                 cache_write_1h,
                 image_output,
                 web_search,
-                media: Since::default(),
+                media: Default::default(),
             }
         },
     )
@@ -199,7 +198,7 @@ fn version() -> impl Strategy<Value = PriceVersion> {
         tiers,
     });
     (rates(), tiers(), proptest::collection::vec(service, 0..4)).prop_map(|(rates, tiers, services)| {
-        PriceVersion { rates, tiers, service_tiers: Since(services), ..PriceVersion::default() }
+        PriceVersion { rates, tiers, service_tiers: services, ..PriceVersion::default() }
     })
 }
 
@@ -230,10 +229,10 @@ fn usage_below(most: u64) -> impl Strategy<Value = Usage> {
             audio_output,
             images,
             busy_ms,
-            cache_write_1h: Since(for_an_hour.unwrap_or_default()),
-            image_output: Since(image_output),
-            web_searches: Since(web_searches),
-            service_tier: Since(service_tier),
+            cache_write_1h: for_an_hour.unwrap_or_default(),
+            image_output: image_output,
+            web_searches: web_searches,
+            service_tier: service_tier,
             ..Usage::default()
         }
     })

@@ -227,7 +227,7 @@ mod tests {
         let usage = read(&reported).unwrap();
         let billed = usage.to_billable();
         assert_eq!(
-            (billed.cache_write_1h.0.0, billed.web_searches.0, billed.service_tier.0),
+            (billed.cache_write_1h.0, billed.web_searches, billed.service_tier),
             (7, 3, Some(ServiceTier::Fast))
         );
         assert_eq!(Value::Object(write(Some(&usage))), reported);

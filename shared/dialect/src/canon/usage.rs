@@ -1,6 +1,6 @@
 //! Token usage as reported by the provider.
 
-use base::{MediaInput, NanoUsd, ServiceTier, Since, Tokens, ToolUses};
+use base::{MediaInput, NanoUsd, ServiceTier, Tokens, ToolUses};
 
 /// Token counts of a response. `input` is the whole prompt, including cache reads and writes. `output` is everything
 /// generated, including reasoning. `None` means not reported.
@@ -56,14 +56,14 @@ impl ReportedUsage {
             audio_input: part(input_audio, input),
             reasoning: part(thinking, output),
             audio_output: part(output_audio, output),
-            cache_write_1h: Since(part(self.cache_written_1h, part(cache_written, input).0)),
-            image_output: Since(part(self.output_image, output)),
-            web_searches: Since(u32::try_from(self.web_searches.unwrap_or(0)).unwrap_or(u32::MAX)),
-            service_tier: Since(self.service_tier),
-            regional: Since(self.regional),
-            tool_uses: Since(self.tools),
-            reported_cost: Since(self.cost),
-            media: Since(self.media.map(|count| u32::try_from(part(count, input).0).unwrap_or(u32::MAX))),
+            cache_write_1h: part(self.cache_written_1h, part(cache_written, input).0),
+            image_output: part(self.output_image, output),
+            web_searches: u32::try_from(self.web_searches.unwrap_or(0)).unwrap_or(u32::MAX),
+            service_tier: self.service_tier,
+            regional: self.regional,
+            tool_uses: self.tools,
+            reported_cost: self.cost,
+            media: self.media.map(|count| u32::try_from(part(count, input).0).unwrap_or(u32::MAX)),
             ..base::Usage::of_text(Tokens(input), Tokens(output))
         }
     }

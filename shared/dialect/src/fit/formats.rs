@@ -21,7 +21,7 @@ const NOT_ENFORCED: &str = "the model cannot enforce this schema, so it is not s
 const AS_INSTRUCTION: &str = "sent as an instruction, which the model does not enforce";
 
 pub(super) fn fit(call: &mut ChatCall, target: FitTarget<'_>, losses: &mut LossReport) {
-    let mut fitter = SchemaFitter::new(target.traits.schema_rules.0);
+    let mut fitter = SchemaFitter::new(target.traits.schema_rules);
     fit_output(call, target, &mut fitter, losses);
     for tool in &mut call.tools {
         fit_tool(tool, &mut fitter, losses);
@@ -38,7 +38,7 @@ pub fn has_unaccepted_schema(body: &IndexedJson, traits: &ModelTraits) -> bool {
 }
 
 fn accepts(traits: &ModelTraits, format: OutputFormat) -> bool {
-    traits.output_formats.0.is_none_or(|accepted| accepted.contains(format))
+    traits.output_formats.is_none_or(|accepted| accepted.contains(format))
 }
 
 fn fit_output(

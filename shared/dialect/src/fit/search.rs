@@ -53,7 +53,7 @@ fn obstacle(search: &WebSearch, call: &ChatCall, target: FitTarget<'_>) -> Optio
     let blocks = !search.blocked_domains.is_empty();
     let has_functions = !search.is_forced && !call.tools.is_empty();
     let (lacks_filter, conflicts) = match target.dialect {
-        _any if target.traits.web_search.0 != Some(true) => return Some(NO_SEARCH),
+        _any if target.traits.web_search != Some(true) => return Some(NO_SEARCH),
         Dialect::Anthropic => (allows && blocks, call.tools.iter().any(|tool| tool.name == "web_search")),
         Dialect::Responses => (blocks, false),
         Dialect::Gemini | Dialect::Openai => (allows || blocks, true),

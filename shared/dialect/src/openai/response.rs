@@ -1,6 +1,6 @@
 //! Validates non-streaming 2xx responses and reads their usage. The bytes themselves pass through unchanged.
 
-use base::{Since, Usage};
+use base::Usage;
 
 use super::error::{UpstreamError, upstream_error};
 use super::fields::ResponseFields;
@@ -91,7 +91,7 @@ pub(super) fn usage(raw: &str) -> Option<Usage> {
 /// Returns `usage` with the tier named by the response's `service_tier`.
 pub(super) fn with_service_tier(usage: Usage, service_tier: Option<&str>) -> Usage {
     let word = service_tier.and_then(|raw| raw.strip_circumfix('"', '"'));
-    Usage { service_tier: Since(word.and_then(tier::parse_served_tier).or(usage.service_tier.0)), ..usage }
+    Usage { service_tier: word.and_then(tier::parse_served_tier).or(usage.service_tier), ..usage }
 }
 
 #[cfg(test)]

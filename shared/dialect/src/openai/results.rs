@@ -148,7 +148,7 @@ pub(super) fn usage(raw: &str, tokens_per_s: Option<u32>) -> Option<Usage> {
     }
     let plausible = |count: u64| (count < MAX_PLAUSIBLE_TOKENS).then_some(Tokens(count));
     let counts = UsageCounts::read(raw);
-    let reported_cost = base::Since(counts.cost());
+    let reported_cost = counts.cost();
     if let Some(seconds) = reported.get("seconds").or(prompt_seconds) {
         let ms = Duration::try_from_secs_f64(seconds.as_f64()?).ok()?.as_millis();
         let audio_tokens = plausible((ms * u128::from(tokens_per_s?)).div_ceil(1_000).try_into().ok()?)?;

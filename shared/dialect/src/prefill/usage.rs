@@ -1,6 +1,6 @@
 //! The usage of a continued stream, in which the prompt and each output token count once.
 
-use base::{Since, Tokens, Usage};
+use base::{Tokens, Usage};
 
 /// The usage of a stream's interrupted segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl CarriedUsage {
             input,
             cached_input,
             cache_write,
-            cache_write_1h: Since(last.cache_write_1h.0.min(cache_write)),
+            cache_write_1h: last.cache_write_1h.min(cache_write),
             audio_input: last.audio_input.min(input),
             ..last
         };
@@ -60,9 +60,9 @@ impl CarriedUsage {
             audio_output: last.audio_output,
             image_output: last.image_output,
             busy_ms: self.usage.busy_ms.saturating_add(last.busy_ms),
-            service_tier: Since(last.service_tier.0.or(prompt.service_tier.0)),
+            service_tier: last.service_tier.or(prompt.service_tier),
             // An upstream's cost covers one segment, with the resent text as input.
-            reported_cost: Since(None),
+            reported_cost: None,
             ..prompt
         }
     }

@@ -34,7 +34,7 @@ fn each_service_has_its_units_counted_once() {
             usage.cache_write.0,
             usage.output.0,
             usage.reasoning.0,
-            usage.web_searches.0.into(),
+            usage.web_searches.into(),
         ];
         assert_eq!((read, unknown(&chat(more)).len()), (expected, 0), "{more}");
     }
@@ -60,7 +60,7 @@ fn input_audio_is_counted_as_input_whether_or_not_the_prompt_includes_it() {
 #[test]
 fn a_tier_is_also_read_within_the_usage() {
     let usage = UpstreamApi::Openai.check_response(chat(r#""service_tier":"priority""#).as_bytes());
-    assert_eq!(usage.unwrap().unwrap().service_tier.0, Some(base::ServiceTier::Priority));
+    assert_eq!(usage.unwrap().unwrap().service_tier, Some(base::ServiceTier::Priority));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn only_a_plausible_cost_of_the_whole_request_is_read() {
         (r#""cost":"free""#, None),
     ] {
         let usage = UpstreamApi::Openai.check_response(chat(more).as_bytes()).unwrap().unwrap();
-        assert_eq!(usage.reported_cost.0, expected.map(NanoUsd), "{more}");
+        assert_eq!(usage.reported_cost, expected.map(NanoUsd), "{more}");
     }
 }
 
@@ -104,7 +104,7 @@ fn geminis_cached_audio_and_early_searches_are_counted_once() {
     let grounded = json!({"candidates": [{"groundingMetadata": {"webSearchQueries": ["a", "b"]}}]});
     let text = json!({"candidates": [{"content": {"parts": [{"text": "a"}]}}], "usageMetadata": report});
     let usage = metered(UpstreamApi::Gemini, &[grounded.clone(), grounded, text]);
-    assert_eq!((usage.cached_input.0, usage.audio_input.0, usage.web_searches.0), (40, 10, 2));
+    assert_eq!((usage.cached_input.0, usage.audio_input.0, usage.web_searches), (40, 10, 2));
 }
 
 #[test]
@@ -125,9 +125,9 @@ fn a_response_is_billed_for_its_hosted_tools_and_cache_writes() {
         json!({"input_tokens": 20, "output_tokens": 5, "input_tokens_details": details, "cost": 0.007_03});
     let body = json!({"status": "completed", "output": output, "usage": usage}).to_string();
     let own = UpstreamApi::Responses.check_response(body.as_bytes()).unwrap().unwrap();
-    let tools: Vec<_> = own.tool_uses.0.used().collect();
+    let tools: Vec<_> = own.tool_uses.used().collect();
     assert_eq!(tools, [(HostedTool::CodeExecution, 1), (HostedTool::ImageGenerationLow, 1)]);
-    assert_eq!((own.web_searches.0, own.cache_write_1h.0.0), (1, 4));
+    assert_eq!((own.web_searches, own.cache_write_1h.0), (1, 4));
 }
 
 #[test]

@@ -6,7 +6,7 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use base::{Blame, Code, Since, Tokens, Usage};
+use base::{Blame, Code, Tokens, Usage};
 use bytes::Bytes;
 use dialect::batch::{self, BatchItem};
 use dialect::kserve::rest::{JSON_LENGTH_HEADER, RestBody};
@@ -78,7 +78,7 @@ fn head(egress: &Egress, members: &[BatchMember], body: &RestBody) -> Option<Cal
         input: members.iter().map(|member| member.call.input).fold(Tokens(0), Tokens::saturating_add),
         session: None,
         // A failure is retried with each call alone.
-        retries: Since(Some(0)),
+        retries: Some(0),
         ..last.call.clone()
     };
     let remaining = last.deadline.since(egress.shared.host.now()).as_millis();
@@ -173,7 +173,7 @@ fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply>
     let own_failure = |usage: Option<Usage>| {
         let message = "the model's provider failed to answer a batch that included the request".to_owned();
         let status = failure.upstream_status;
-        let request_id = Since(None);
+        let request_id = None;
         BatchReply::Done(Err(Box::new(CallError {
             failure: CallFailure { code, message, body: None, ..failure.clone() },
             tail: CallTail { outcome: Outcome::Failed, code: Some(code), usage, ..tail.clone() },
@@ -181,9 +181,9 @@ fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply>
                 hop,
                 status,
                 message: String::new(),
-                usage: Since(usage),
+                usage: usage,
                 request_id,
-                is_account_limit: Since(false),
+                is_account_limit: false,
             }],
         })))
     };

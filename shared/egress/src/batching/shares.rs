@@ -31,9 +31,9 @@ pub(super) fn split_usage(total: &Usage, claims: &[Claim]) -> Vec<Usage> {
         ..Usage::of_text(Tokens(input), Tokens(output))
     };
     let mut shares: Vec<Usage> = input.into_iter().zip(cached).zip(output).zip(busy_ms).map(share).collect();
-    if let Some(total) = total.reported_cost.0 {
+    if let Some(total) = total.reported_cost {
         for (share, cost) in shares.iter_mut().zip(apportion(total.0, &weights, &unbounded)) {
-            share.reported_cost.0 = Some(base::NanoUsd(cost));
+            share.reported_cost = Some(base::NanoUsd(cost));
         }
     }
     shares

@@ -82,7 +82,7 @@ impl Upstream {
         let other = (call.dialect != self.dialect)
             .then(|| self.profile.apis.overrides(call.dialect, (self.dialect, &self.request)));
         let mut overrides = other.flatten().map_or(Cow::Borrowed(&self.request), Cow::Owned);
-        if *call.is_compaction {
+        if call.is_compaction {
             let overrides = overrides.to_mut();
             overrides.set.retain(|name, _value| COMPACTION_FIELDS.contains(&name.as_str()));
             // The edge adds this limit to a request with a search tool.
@@ -108,7 +108,7 @@ pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, 
         .path(call.operation, streams)
         .map(|path| template::fill(path, |_model| signing::percent_encode(model)).into())
         .or_else(|| default_path(call, model))?;
-    Some(if *call.is_compaction { compaction_path(&path).into() } else { path })
+    Some(if call.is_compaction { compaction_path(&path).into() } else { path })
 }
 
 /// The compaction endpoint is below the path of responses, and has the same query.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Feature, Mono, Only, ToolUses, Usage};
+use base::{Feature, Mono, ToolUses, Usage};
 use bytes::Bytes;
 use dialect::UpstreamApi;
 use dialect::openai::responses::background::{self, CREATED, EventSummary};
@@ -330,7 +330,7 @@ impl AccountClient {
     /// Returns whether the response object has a count of tokens.
     fn record_usage(&self, response: &[u8]) -> bool {
         let usage = UpstreamApi::Responses.usage_of_failure(response).unwrap_or_default();
-        if usage.input.0 > 0 || usage.web_searches.0 > 0 || usage.tool_uses.0 != ToolUses::NONE {
+        if usage.input.0 > 0 || usage.web_searches > 0 || usage.tool_uses != ToolUses::NONE {
             *self.usage.lock() = Some(usage);
         }
         usage.input.0 > 0
@@ -373,8 +373,7 @@ impl AccountClient {
             target: format!("{}/{below}{own}{more}", path.trim_end_matches('/')),
             replica: None.into(),
         };
-        let call =
-            CallHead { purpose: CallPurpose::Passthrough(Only(Box::new(line))).into(), ..self.call.clone() };
+        let call = CallHead { purpose: CallPurpose::Passthrough(Box::new(line)).into(), ..self.call.clone() };
         self.host.timeout(REQUEST_TIMEOUT, Box::pin(self.exchange(&call))).await.ok()?
     }
 

@@ -50,7 +50,7 @@ impl UpstreamAttempt<'_> {
         use Operation::{Chat, Completions, Embeddings, Extension, Rerank};
         let has_fields = || {
             instance.salt_use(self.shared.host.now()) != SaltUse::Never
-                || instance.spec.serving.client_priority.0 == Some(false)
+                || instance.spec.serving.client_priority == Some(false)
                 || instance.engine().is_some()
         };
         matches!(self.call.operation, Chat | Completions | Embeddings | Rerank | Extension)
@@ -112,7 +112,7 @@ impl UpstreamAttempt<'_> {
                 && (overrides.set.contains_key(name) || overrides.remove.contains(name))
         };
         let is_salted = salt_use != SaltUse::Never && !is_overridden(SALT);
-        let removes_priority = !serving.client_priority.0.unwrap_or(!is_engine) && !is_overridden(PRIORITY);
+        let removes_priority = !serving.client_priority.unwrap_or(!is_engine) && !is_overridden(PRIORITY);
         EngineFields {
             salt: is_salted.then(|| self.tenant_salt()),
             removes_priority,

@@ -43,7 +43,7 @@ static REQUEST_HEADERS: [HeaderName; 7] = [
 pub(super) fn is_protocol_status(call: &McpCall, status: u16) -> bool {
     matches!(status, 200..300 | 400 | 404 | 405 | 410)
         || matches!(call.kind, McpCallKind::Listen | McpCallKind::Close)
-        || (matches!(status, 401..=403) && call.caller.0.is_some())
+        || (matches!(status, 401..=403) && call.caller.is_some())
         || (matches!(status, 403 | 406 | 409 | 412 | 415 | 422 | 501)
             && call.headers.lines().any(|line| line == "mcp-method:server/discover"))
 }
@@ -87,7 +87,7 @@ pub(super) fn add_headers(call: &McpCall, headers: &mut HeaderMap) -> Option<()>
         let name = known.or_else(|| name.parse().ok().filter(|_| name.starts_with("mcp-param-")))?;
         headers.append(name, HeaderValue::from_maybe_shared(shared.slice_ref(value.as_bytes())).ok()?);
     }
-    for (name, value) in call.caller.0.iter().flat_map(|caller| &caller.headers) {
+    for (name, value) in call.caller.iter().flat_map(|caller| &caller.headers) {
         let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         value.set_sensitive(true);
         headers.insert(name.parse::<HeaderName>().ok()?, value);
@@ -126,7 +126,7 @@ impl UpstreamAttempt<'_> {
             }
         }
         let mut call = Box::new(self.call.clone());
-        if let CallPurpose::Mcp(message) = &mut call.purpose.0 {
+        if let CallPurpose::Mcp(message) = &mut call.purpose {
             message.is_redirected = true;
         }
         progress.connected = None;

@@ -23,7 +23,7 @@ impl PreparedHead {
         let build = || upstream.origin.target(&api::path(call, upstream)?, absolute);
         let is_usual = call.operation == Operation::Chat
             && call.dialect == upstream.dialect
-            && !*call.is_compaction
+            && !call.is_compaction
             && !upstream.model.is_pattern();
         if !is_usual {
             return build();

@@ -46,7 +46,7 @@ pub(crate) fn build(
         Some(message) => mcp::add_headers(message, headers)?,
         None => copy_client_headers(call, headers),
     }
-    if let Some(sent) = &call.credential.0 {
+    if let Some(sent) = &call.credential {
         client::add_account_headers(&sent.credential, headers)?;
     }
     headers::add_request_id(call.request, headers);

@@ -213,7 +213,7 @@ impl UpstreamAttempt<'_> {
     }
 
     async fn authenticate(&self, permit: &InstancePermit) -> Result<Option<RequestAuth>, ExchangeError> {
-        if let Some(caller) = self.call.mcp().and_then(|call| call.caller.0.as_ref()) {
+        if let Some(caller) = self.call.mcp().and_then(|call| call.caller.as_ref()) {
             return Box::pin(self.authenticate_caller(permit, caller)).await;
         }
         let Some(credential) = permit.credential() else { return Ok(None) };

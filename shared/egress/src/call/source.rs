@@ -59,7 +59,7 @@ impl AttemptTimeouts {
             connect: ms(timeouts.connect_ms),
             first_byte: ms(timeouts.first_byte_ms),
             idle: ms(timeouts.idle_ms),
-            shortened: call.shortened.0,
+            shortened: call.shortened,
         }
     }
 

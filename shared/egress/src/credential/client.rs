@@ -15,7 +15,7 @@ const QUOTA_PREFIXES: [&str; 2] = ["anthropic-ratelimit-unified-", "x-codex-"];
 
 /// The credential that the call's client has sent.
 pub(crate) fn of_call(call: &CallHead) -> Option<Credential> {
-    let ClientCredential { header, secret, .. } = &call.credential.0.as_ref()?.credential;
+    let ClientCredential { header, secret, .. } = &call.credential.as_ref()?.credential;
     let auth = match header {
         CredentialHeader::Dialect => Auth::Dialect,
         CredentialHeader::Bearer => Auth::Bearer,
@@ -28,7 +28,7 @@ pub(crate) fn of_call(call: &CallHead) -> Option<Credential> {
 /// which the model has another provider, or no budget pays for the call.
 pub(crate) fn matches_upstream(call: &CallHead, upstream: &Upstream) -> bool {
     let is_expected = upstream.credential.as_ref().is_some_and(|own| own.0.auth.is_client());
-    call.credential.0.as_ref().map(|sent| &sent.provider) == is_expected.then_some(&upstream.name)
+    call.credential.as_ref().map(|sent| &sent.provider) == is_expected.then_some(&upstream.name)
 }
 
 /// Adds the headers that go with the credential; `None` if one is invalid.

@@ -146,7 +146,7 @@ impl LinkChunks {
         self.tenants
             .load()
             .get(&call.tenant)
-            .filter(|tenant| *call.may_retain && tenant.retains_chunks())
+            .filter(|tenant| call.may_retain && tenant.retains_chunks())
             .map(Tenant::id)
     }
 }

@@ -63,7 +63,7 @@ impl UpstreamInstance {
     /// A salt does not wait for the engine to be recognized, which can be slow or impossible.
     pub(crate) fn salt_use(&self, now: Mono) -> SaltUse {
         let spec = &self.spec;
-        if let Some(is_salted) = spec.serving.cache_salt.0.or_else(|| self.engine().map(|_known| true)) {
+        if let Some(is_salted) = spec.serving.cache_salt.or_else(|| self.engine().map(|_known| true)) {
             return if is_salted { SaltUse::Always } else { SaltUse::Never };
         }
         if spec.profile.traits.service.is_some() || !spec.may_list_models() || spec.dialect == Dialect::Ollama

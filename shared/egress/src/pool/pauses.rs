@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use base::{Name, Only, Role};
+use base::{Name, Role};
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity, PeerLinks};
 use tokio::sync::broadcast::{self, error::RecvError};
 use wire::control::{KeyPause, StreamPurpose};
@@ -63,7 +63,7 @@ impl Egress {
                 && let Some(connection) = links.live(&central)
             {
                 let exchange = async {
-                    let stream = connection.open(StreamPurpose::KeyPauses(Only(()))).await?;
+                    let stream = connection.open(StreamPurpose::KeyPauses(())).await?;
                     self.exchange_pauses(role, connection.peer(), stream, |_provider| true).await
                 };
                 if let Err(error) = exchange.await {

@@ -61,12 +61,12 @@ impl<'a> SlotRequest<'a> {
         spec.at == call.serve_at
             && (spec.speaks(call) || instance.has_detected_api(call.dialect))
             && spec.policy.has_tags(&call.replica_tags)
-            && !(spec.policy.standby && call.purpose.0 == CallPurpose::Shadow)
+            && !(spec.policy.standby && call.purpose == CallPurpose::Shadow)
             && call.residency.allows(&spec.region)
             && crate::credential::client::matches_upstream(call, spec)
             && !self.tried.contains(instance)
             && call.passthrough().and_then(|line| line.replica.as_ref()).is_none_or(|only| *only == spec.name)
-            && !matches!(&call.purpose.0, CallPurpose::Continuation(failed) if failed.contains(&spec.name))
+            && !matches!(&call.purpose, CallPurpose::Continuation(failed) if failed.contains(&spec.name))
             && !matches!(call.mcp(), Some(McpCall { owner: Some(SessionOwner::Replica(only)), .. }) if *only != spec.name)
     }
 
@@ -92,8 +92,8 @@ impl TriedTargets {
     pub(crate) fn excluded_for(shared: &EgressState, call: &CallHead) -> Self {
         let only = if let Some(McpCall { owner: Some(SessionOwner::Provider(key)), .. }) = call.mcp() {
             key.as_ref()
-        } else if let CallPurpose::Resumption(response) = &call.purpose.0 {
-            response.0.key.as_ref()
+        } else if let CallPurpose::Resumption(response) = &call.purpose {
+            response.key.as_ref()
         } else {
             None
         };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Mono, Only, Role, Stamp};
+use base::{Mono, Role, Stamp};
 use futures_util::future::BoxFuture;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, NodeIdentity, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock};
@@ -129,7 +129,7 @@ impl SharingNode {
             }
             self.update(|state, now| state.sharing.set_listed(listed.into_iter().collect(), now));
             self.metrics.set_unreachable(self.update(SharingState::tick));
-            let is_shared = directory.current().shares_limits.0;
+            let is_shared = directory.current().shares_limits;
             if self.shares_by_default.swap(is_shared, Ordering::Relaxed) != is_shared {
                 wake();
             }
@@ -149,7 +149,7 @@ impl SharingNode {
     }
 
     async fn open(self: Arc<Self>, connection: MeshConnection, _token: Arc<()>) {
-        if let Ok(stream) = connection.open(StreamPurpose::Limits(Only(()))).await {
+        if let Ok(stream) = connection.open(StreamPurpose::Limits(())).await {
             self.exchange(connection.peer(), stream).await;
         }
     }

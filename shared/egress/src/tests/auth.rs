@@ -56,7 +56,7 @@ async fn a_node_with_another_configuration_neither_misdirects_a_clients_credenti
         let mut spec = upstream("a", &fake);
         if is_marked {
             spec.keys.clear();
-            spec.credential = Some(Credential::new(Auth::Client(base::Only(())), ""));
+            spec.credential = Some(Credential::new(Auth::Client(()), ""));
         }
         egress.install(vec![spec]);
         let credential = ClientCredential {

@@ -74,7 +74,7 @@ fn texts(request: &str) -> Vec<u64> {
 
 fn batched() -> CallHead {
     let terms = BatchTerms { limits: Batching::default(), held_input: None };
-    CallHead { operation: Operation::Embeddings, batch: Since(Some(terms)), ..call(false) }
+    CallHead { operation: Operation::Embeddings, batch: Some(terms), ..call(false) }
 }
 
 /// The vector and the usage of a call, which its body and its tail must agree on.
@@ -100,7 +100,7 @@ async fn a_lone_call_does_not_wait_and_those_behind_it_share_a_request_and_its_u
     let sized = |tenant: &str, input, held_input: Option<u64>| CallHead {
         tenant: tenant.parse().unwrap(),
         input: Tokens(input),
-        batch: Since(Some(BatchTerms { limits: Batching::default(), held_input: held_input.map(Tokens) })),
+        batch: Some(BatchTerms { limits: Batching::default(), held_input: held_input.map(Tokens) }),
         ..batched()
     };
     let calls = [batched(), sized("a", 1, None), sized("b", 3, None), sized("c", 6, Some(7))];
@@ -181,7 +181,7 @@ async fn a_client_that_leaves_or_times_out_neither_fails_nor_charges_the_others(
 #[tokio::test(start_paused = true)]
 async fn batching_multiplies_the_throughput_of_a_server_with_a_fixed_cost_per_call() {
     let mut took = Vec::new();
-    for batch in [Since(None), batched().batch] {
+    for batch in [None, batched().batch] {
         let setup = Setup::start(COST, |server| server.limits = at_once(Some(1))).await;
         let began = setup.host.now();
         let client = async |text| {

@@ -242,6 +242,6 @@ async fn a_note_tells_an_exhausted_account_from_a_rate_limit() {
     for (code, expected) in [("insufficient_quota", true), ("rate_limit_exceeded", false)] {
         let body = format!(r#"{{"error":{{"message":"check your billing","code":"{code}"}}}}"#);
         let (exchange, _egress) = first_does(vec![with_status("429 No", "", &body)], false).await;
-        assert_eq!(exchange.unwrap().notes[0].is_account_limit.0, expected);
+        assert_eq!(exchange.unwrap().notes[0].is_account_limit, expected);
     }
 }

@@ -143,7 +143,7 @@ async fn a_pause_that_one_edge_is_asked_for_reaches_central_and_the_other_edges(
         let central = central.clone();
         exchanges.push(host.spawn("edge", async move {
             let _endpoint = near;
-            let stream = dialled.open(StreamPurpose::KeyPauses(base::Only(()))).await?;
+            let stream = dialled.open(StreamPurpose::KeyPauses(())).await?;
             edge.exchange_pauses(base::Role::Edge, dialled.peer(), stream, |_provider| true).await
         }));
         exchanges.push(host.spawn("central", async move {

@@ -123,7 +123,7 @@ async fn a_replica_with_empty_answers_is_out_unless_its_peers_have_them_too() {
     let events = format!("{STREAM}{:x}\r\n{FINISH}{DONE}\r\n{LAST_CHUNK}", FINISH.len() + DONE.len());
     for (stream, answer) in [(false, ok(EMPTY)), (true, ok(EMPTY)), (true, sent(&events))] {
         for (broken, expected) in [(1, 3), (2, 2), (4, 4)] {
-            let turns = BalancePolicy::RoundRobin(base::Only(()));
+            let turns = BalancePolicy::RoundRobin(());
             let pool = Pool::start(4, |spec| serving(spec).balance = turns).await;
             let in_service = || pool.egress.instances().iter().filter(|one| one.serving).count();
             (0..broken).for_each(|server| pool.route(server, CHAT, answer.clone()));
@@ -398,7 +398,7 @@ impl Pool {
 
 /// Round robin ignores load, so only silence keeps calls from a replica.
 fn take_turns(spec: &mut Upstream) {
-    serving(spec).balance = BalancePolicy::RoundRobin(base::Only(()));
+    serving(spec).balance = BalancePolicy::RoundRobin(());
 }
 
 fn serving(spec: &mut Upstream) -> &mut ServingPolicy {

@@ -29,8 +29,8 @@ impl SeriesExpiry {
         self.compare("tenant", &old.tenants, &catalog.tenants, now);
         self.compare("provider", &old.providers, &catalog.providers, now);
         self.compare("route", &old.routes, &catalog.routes, now);
-        self.compare("issuer", &old.issuers.0, &catalog.issuers.0, now);
-        self.compare("guardrail", &old.guardrails.0, &catalog.guardrails.0, now);
+        self.compare("issuer", &old.issuers, &catalog.issuers, now);
+        self.compare("guardrail", &old.guardrails, &catalog.guardrails, now);
         for label in ["model", "primary", "shadow"] {
             self.compare(label, &old.models, &catalog.models, now);
         }

@@ -20,7 +20,7 @@ metrics! {
 impl PromptCacheMetrics {
     /// Adds a receipt of the configured `model`.
     pub fn record(&self, model: &ModelName, receipt: &Receipt) {
-        let saved = receipt.routing.prompt_cache_saved.0;
+        let saved = receipt.routing.prompt_cache_saved;
         if saved != 0 {
             let effect = if saved > 0 { "saved" } else { "surcharge" };
             self.by_model.with([model.as_str(), effect]).inc_by(saved.unsigned_abs());

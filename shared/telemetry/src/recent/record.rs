@@ -286,7 +286,7 @@ impl RequestRow {
             user: receipt.user.map(|user| user.to_string()),
             scenario: receipt.scenario.clone(),
             operation: receipt.operation.map(|operation| operation.as_str().to_owned()),
-            requested_model: receipt.requested_model.0.clone(),
+            requested_model: receipt.requested_model.clone(),
             model: receipt.model.clone(),
             served_by: receipt.served_by.clone(),
             provider: receipt.provider.clone(),

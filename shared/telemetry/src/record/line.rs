@@ -5,8 +5,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use base::{
-    Code, Hex128, ModelName, Name, NanoUsd, RegionName, RequestId, ServiceTier, Since, TenantName, Tokens,
-    ToolUses, Usage, WallMs,
+    Code, Hex128, ModelName, Name, NanoUsd, RegionName, RequestId, ServiceTier, TenantName, Tokens, ToolUses,
+    Usage, WallMs,
 };
 use serde::Serialize;
 use wire::catalog::Operation;
@@ -153,12 +153,6 @@ impl<T: JsonValue + ?Sized> JsonValue for &T {
     }
 }
 
-impl<const L: u16, T: JsonValue> JsonValue for Since<L, T> {
-    fn write(&self, line: &mut Vec<u8>) {
-        self.0.write(line);
-    }
-}
-
 /// The members of one type share one copy of this code, which keeps it in the instruction cache.
 #[inline(never)]
 fn member(line: &mut Vec<u8>, prefix: &str, value: &impl JsonValue) {
@@ -198,8 +192,8 @@ mod tests {
     fn usage_hops_and_text_are_written_as_serde_writes_them() {
         let mut usage = Usage::of_text(Tokens(9), Tokens(10));
         check(&usage, &usage);
-        usage.tool_uses.0.add(base::HostedTool::Other, 2);
-        (usage.service_tier.0, usage.reported_cost.0) = (Some(ServiceTier::Flex), Some(NanoUsd(u64::MAX)));
+        usage.tool_uses.add(base::HostedTool::Other, 2);
+        (usage.service_tier, usage.reported_cost) = (Some(ServiceTier::Flex), Some(NanoUsd(u64::MAX)));
         check(&usage, &usage);
         for (key, result) in
             [(None, Ok(200)), (Some(Name::mesh()), Ok(201)), (None, Err(Code::UpstreamError))]

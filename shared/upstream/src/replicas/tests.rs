@@ -183,7 +183,7 @@ fn every_policy_divides_calls_by_weight_whether_idle_or_busy() {
 /// REQ RTE-7
 #[test]
 fn round_robin_ignores_load_and_makes_up_for_no_missed_turns() {
-    let mut all = weighted(BalancePolicy::RoundRobin(base::Only(())), &[2, 1, 1]);
+    let mut all = weighted(BalancePolicy::RoundRobin(()), &[2, 1, 1]);
     set_remote_load(&mut all, [(50, Duration::from_secs(9))]);
     let mut next = |usable: usize| {
         all.acquire(Tokens(1), &PrefixMatches::default(), |index| index < usable, NOW, 0).unwrap().replica()

@@ -347,7 +347,7 @@ impl Lease {
     fn merge(&mut self, report: &ShareReport) {
         (self.number, self.seen) = (report.lease, report.received.messages);
         (self.wanted, self.per_mille) = (report.wanted, report.per_mille);
-        self.has_only_batch = report.has_only_batch.0;
+        self.has_only_batch = report.has_only_batch;
         self.spare = report.spare.saturating_add(self.sent.spare.wrapping_sub(report.received.spare));
         self.running = report.running.saturating_add(self.sent.slots.wrapping_sub(report.received.slots));
         let demand = report.asks.iter().copied().fold(self.demand, u64::saturating_add);

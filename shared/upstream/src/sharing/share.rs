@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use base::{Mono, Priority, RateBucket, Since};
+use base::{Mono, Priority, RateBucket};
 use wire::limits::{GrantTotals, LimitId, LimitMessage, Member, ShareGrant, ShareReport};
 
 use super::reserve::Reserve;
@@ -305,8 +305,8 @@ impl Share {
     /// The coordinator must learn at once that an interactive call has joined batch calls.
     fn record_queued(&mut self, priority: Priority) {
         self.has_interactive |= priority == Priority::Interactive;
-        self.is_urgent |= self.has_interactive && self.state.has_only_batch.0;
-        self.state.has_only_batch = Since(!self.has_interactive);
+        self.is_urgent |= self.has_interactive && self.state.has_only_batch;
+        self.state.has_only_batch = !self.has_interactive;
     }
 
     /// Returns what the coordinator has granted to a call that the reserve admitted, and that is therefore counted twice.

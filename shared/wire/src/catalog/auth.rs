@@ -30,9 +30,9 @@ pub enum Auth {
     /// A token signed by the gateway.
     Jwt(Jwt),
     /// The identity that a cloud gives the calling node. There is no stored credential.
-    Identity(base::Only<2, CloudIdentity>),
+    Identity(#[serde(with = "base::Only::<2>")] CloudIdentity),
     /// Each client sends its own credential, and pays the provider itself. There is no stored credential.
-    Client(base::Only<4, ()>),
+    Client(#[serde(with = "base::Only::<4>")] ()),
 }
 
 impl Auth {

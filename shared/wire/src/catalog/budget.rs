@@ -34,24 +34,24 @@ pub enum BudgetScope {
     /// Only the failed attempts that this provider may still bill.
     Overhead(Name),
     /// Only the copies of calls that this model gets as shadow traffic.
-    Shadow(Only<2, ModelName>),
+    Shadow(#[serde(with = "Only::<2>")] ModelName),
     /// One key's calls that are served by this model or by a model of this group.
-    KeyModel(Only<4, (Name, ModelName)>),
+    KeyModel(#[serde(with = "Only::<4>")] (Name, ModelName)),
     /// All calls of the tenants that have a label, given as its name and value; `None` for all calls of the mesh.
-    Tenants(Only<5, Option<(String, String)>>),
+    Tenants(#[serde(with = "Only::<5>")] Option<(String, String)>),
 }
 
 impl BudgetScope {
     /// The key that the scope names.
     #[must_use]
     pub const fn key(&self) -> Option<&Name> {
-        if let Self::Key(key) | Self::KeyModel(Only((key, _))) = self { Some(key) } else { None }
+        if let Self::Key(key) | Self::KeyModel((key, _)) = self { Some(key) } else { None }
     }
 
     /// The model or group that the scope names.
     #[must_use]
     pub const fn model(&self) -> Option<&ModelName> {
-        if let Self::Model(_, model) | Self::KeyModel(Only((_, model))) | Self::Shadow(Only(model)) = self {
+        if let Self::Model(_, model) | Self::KeyModel((_, model)) | Self::Shadow(model) = self {
             Some(model)
         } else {
             None
@@ -80,7 +80,7 @@ impl BudgetScope {
     /// Whether this is the scope of the whole mesh, or of one of a tenant's `labels`.
     #[must_use]
     pub fn is_above(&self, labels: &BTreeMap<String, String>) -> bool {
-        let Self::Tenants(Only(label)) = self else { return false };
+        let Self::Tenants(label) = self else { return false };
         label.as_ref().is_none_or(|(name, value)| labels.get(name) == Some(value))
     }
 
@@ -96,8 +96,8 @@ impl BudgetScope {
             Self::Provider(_) | Self::Overhead(_) => "provider",
             Self::EachUser(..) => "user",
             Self::Shadow(_) => "shadow",
-            Self::Tenants(Only(None)) => "mesh",
-            Self::Tenants(Only(Some(_))) => "label",
+            Self::Tenants(None) => "mesh",
+            Self::Tenants(Some(_)) => "label",
         }
     }
 }
@@ -122,7 +122,7 @@ pub enum Window {
     Week,
 }
 
-/// As the derived implementation, except that `Week` requires level 2 although it has no content to wrap in [`Only`].
+/// As the derived implementation, except that `Week` requires level 2 although it has no content to mark with [`Only`].
 impl Serialize for Window {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (index, name) = match self {
@@ -138,7 +138,7 @@ impl Serialize for Window {
             }
             Self::Week if serializer.is_human_readable() => (6, "week"),
             Self::Week => {
-                return serializer.serialize_newtype_variant("Window", 6, "week", &Only::<2, ()>(()));
+                return serializer.serialize_newtype_variant("Window", 6, "week", &Only::<2>);
             }
         };
         serializer.serialize_unit_variant("Window", index, name)
@@ -177,11 +177,11 @@ pub struct Budget {
     /// The time for which an edge should be able to spend without central. A longer horizon strands more credit.
     pub horizon_ms: u32,
     /// Queueing, lowered output caps and standing credit.
-    #[serde(default)]
-    pub credit: base::Since<2, CreditPolicy>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub credit: CreditPolicy,
     /// The end users who have another limit than `limit`. Empty unless the budget is per user, with a fixed window.
-    #[serde(default)]
-    pub user_limits: base::Since<4, BTreeMap<UserHash, Amount>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub user_limits: BTreeMap<UserHash, Amount>,
 }
 
 impl Budget {

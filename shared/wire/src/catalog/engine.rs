@@ -89,6 +89,6 @@ impl Model {
             && !self.request.changes_body()
             && self.request.chat_path.is_none()
             && self.policy.continuation.is_none()
-            && self.policy.default_parameters.0.is_empty()
+            && self.policy.default_parameters.is_empty()
     }
 }

@@ -18,7 +18,8 @@ pub struct Guardrail {
     pub response: bool,
     pub mode: GuardrailMode,
     pub kind: GuardrailKind,
-    pub options: Since<3, GuardrailOptions>,
+    #[serde(with = "Since::<3>")]
+    pub options: GuardrailOptions,
 }
 
 /// How a guardrail treats conversations and attachments.

@@ -26,8 +26,8 @@ pub struct Webhook {
     /// The types of events that it receives; empty for all.
     pub events: Vec<String>,
     /// Set if it receives only the events of this tenant.
-    #[serde(default)]
-    pub tenant: Since<5, Option<TenantName>>,
+    #[serde(default, with = "Since::<5>")]
+    pub tenant: Option<TenantName>,
 }
 
 /// The form of a webhook request's body.

@@ -39,11 +39,14 @@ pub struct Issuer {
     /// The keys that central fetched. They are in no file, and change outside epochs.
     pub fetched: Option<Arc<FetchedKeys>>,
     /// The claim of a client's token that `audiences` are compared with, if it is not `aud`.
-    pub audience_claim: Since<3, Option<String>>,
+    #[serde(default, with = "Since::<3>")]
+    pub audience_claim: Option<String>,
     /// Whether a client's token may have the marks of an ID token.
-    pub accepts_id_tokens: Since<3, bool>,
+    #[serde(with = "Since::<3>")]
+    pub accepts_id_tokens: bool,
     /// The scopes that MCP clients are told to request; if empty, those that the mappings require.
-    pub client_scopes: Since<3, Vec<String>>,
+    #[serde(with = "Since::<3>")]
+    pub client_scopes: Vec<String>,
 }
 
 impl Issuer {
@@ -71,9 +74,9 @@ impl Issuer {
             sign_in: None,
             deny: Arc::default(),
             fetched: None,
-            audience_claim: Since(None),
-            accepts_id_tokens: Since(false),
-            client_scopes: Since(Vec::new()),
+            audience_claim: None,
+            accepts_id_tokens: false,
+            client_scopes: Vec::new(),
         }
     }
 
@@ -257,11 +260,14 @@ pub struct SignIn {
     /// The scopes that a sign-in asks for. With `uses_id_token`, an empty list stands for those that the issuer offers.
     pub scopes: Vec<String>,
     /// Whether the ID token identifies the user. Otherwise an access token for `audience` does.
-    pub uses_id_token: Since<3, bool>,
+    #[serde(with = "Since::<3>")]
+    pub uses_id_token: bool,
     /// Whether the client has a secret, which central keeps sealed.
-    pub is_confidential: Since<3, bool>,
+    #[serde(with = "Since::<3>")]
+    pub is_confidential: bool,
     /// The claim with a user's readable name, if it is not one of the standard ones.
-    pub name_claim: Since<3, Option<String>>,
+    #[serde(default, with = "Since::<3>")]
+    pub name_claim: Option<String>,
 }
 
 /// Values of claims whose tokens are refused.
@@ -286,10 +292,10 @@ impl Catalog {
     /// Gives each issuer the keys that were fetched for it in `current`, or none if their source has changed.
     pub fn keep_fetched_keys(&mut self, current: &Self) {
         let changed: Vec<Name> =
-            current.issuers.0.diff(&self.issuers.0).map(|issuer| issuer.key.clone()).collect();
+            current.issuers.diff(&self.issuers).map(|issuer| issuer.key.clone()).collect();
         for name in changed {
-            if let Some(issuer) = self.issuers.0.get_mut(&name) {
-                let before = current.issuers.0.get(&name).filter(|before| before.has_same_source(issuer));
+            if let Some(issuer) = self.issuers.get_mut(&name) {
+                let before = current.issuers.get(&name).filter(|before| before.has_same_source(issuer));
                 issuer.fetched = before.and_then(|before| before.fetched.clone());
             }
         }

@@ -21,14 +21,14 @@ pub struct KeyLifecycle {
     /// The name in the client certificates that take the place of a secret.
     pub certificate: Option<String>,
     /// Whether edges refuse the key until it is resumed.
-    #[serde(default)]
-    pub paused: base::Since<3, bool>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub paused: bool,
     /// Present if the key is personal.
-    #[serde(default)]
-    pub person: base::Since<4, Option<Arc<super::Person>>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub person: Option<Arc<super::Person>>,
     /// The secrets that earlier rotations replaced, and whose overlaps had not ended at the latest one.
-    #[serde(default)]
-    pub earlier: base::Since<5, Vec<PreviousSecret>>,
+    #[serde(default, with = "base::Since::<5>")]
+    pub earlier: Vec<PreviousSecret>,
 }
 
 /// A replaced secret that stays valid for a while.
@@ -78,7 +78,7 @@ impl Key {
     /// Whether edges refuse the key until it is resumed.
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.paused.0)
+        self.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.paused)
     }
 
     /// The replaced secret. Its overlap may be over.
@@ -89,7 +89,7 @@ impl Key {
 
     /// Every replaced secret, the latest first. Their overlaps may be over.
     pub fn replaced(&self) -> impl Iterator<Item = PreviousSecret> + use<> {
-        let earlier = self.lifecycle.as_ref().map(|lifecycle| lifecycle.earlier.0.clone());
+        let earlier = self.lifecycle.as_ref().map(|lifecycle| lifecycle.earlier.clone());
         self.previous().into_iter().chain(earlier.unwrap_or_default())
     }
 
@@ -127,8 +127,8 @@ impl Key {
 
     /// Changes the lifecycle. An empty one is not stored, so that the key stays valid at format level 1.
     pub fn edit_lifecycle(&mut self, edit: impl FnOnce(&mut KeyLifecycle)) {
-        let mut lifecycle = self.lifecycle.0.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+        let mut lifecycle = self.lifecycle.take().map(Arc::unwrap_or_clone).unwrap_or_default();
         edit(&mut lifecycle);
-        self.lifecycle.0 = (lifecycle != KeyLifecycle::default()).then(|| Arc::new(lifecycle));
+        self.lifecycle = (lifecycle != KeyLifecycle::default()).then(|| Arc::new(lifecycle));
     }
 }

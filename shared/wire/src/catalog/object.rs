@@ -14,25 +14,19 @@ use super::{
     RoleBinding, Route, Tenant,
 };
 
-/// The content of a variant that format `level` introduced.
-macro_rules! at_level {
-    (1, $content:ty) => { $content };
-    ($level:tt, $content:ty) => { Only<$level, $content> };
-}
-
 /// Each row has the variant, the kind's name, its map in [`Catalog`], the fields that key the map, and its format level.
 macro_rules! kinds {
-    ($($kind:ident($object:ty) $name:literal in $map:ident by ($($part:ident: $key:ty),+) level $level:tt;)+) => {
+    ($($kind:ident($object:ty) $name:literal in $map:ident by ($($part:ident: $key:ty),+) with $level:literal;)+) => {
         /// Any configured object.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum CatalogObject {
-            $($kind(at_level!($level, $object)),)+
+            $($kind(#[serde(with = $level)] $object),)+
         }
 
         /// Identifies any configured object by kind and name.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum ObjectId {
-            $($kind($(at_level!($level, $key)),+),)+
+            $($kind($(#[serde(with = $level)] $key),+),)+
         }
 
         /// A kind of configured object.
@@ -46,7 +40,7 @@ macro_rules! kinds {
             #[must_use]
             pub fn id(&self) -> ObjectId {
                 match self {
-                    $(Self::$kind(object) => ObjectId::$kind($(object.$part.clone().into()),+),)+
+                    $(Self::$kind(object) => ObjectId::$kind($(object.$part.clone()),+),)+
                 }
             }
 
@@ -90,7 +84,7 @@ macro_rules! kinds {
                 match self {
                     $(Self::$kind => {
                         let [$($part),+] = split_name(name)?;
-                        Ok(ObjectId::$kind($($part.parse::<$key>()?.into()),+))
+                        Ok(ObjectId::$kind($($part.parse::<$key>()?),+))
                     })+
                 }
             }
@@ -146,21 +140,21 @@ macro_rules! kinds {
 // The order is a stored format: a new kind goes last. A change of many keys is held as one `CatalogObject` per key, so
 // the large kinds are boxed. Boxing does not change the encoding.
 kinds! {
-    Tenant(Tenant) "tenant" in tenants by (name: TenantName) level 1;
-    App(App) "app" in apps by (tenant: TenantName, name: Name) level 1;
-    Key(Key) "key" in keys by (name: Name) level 1;
-    Provider(Box<Provider>) "provider" in providers by (name: Name) level 1;
-    Model(Box<Model>) "model" in models by (name: ModelName) level 1;
-    Group(ModelGroup) "group" in groups by (name: ModelName) level 1;
-    Route(Route) "route" in routes by (name: ModelName) level 1;
-    Budget(Budget) "budget" in budgets by (name: Name) level 1;
-    Issuer(Issuer) "issuer" in issuers by (name: Name) level 2;
-    RoleBinding(RoleBinding) "role_binding" in role_bindings by (name: Name) level 2;
-    Region(Region) "region" in regions by (name: RegionName) level 2;
-    Guardrail(Guardrail) "guardrail" in guardrails by (name: Name) level 2;
-    Prompt(Prompt) "prompt" in prompts by (name: Name) level 2;
-    DnsZone(ManagedZone) "dns_zone" in dns_zones by (name: Name) level 4;
-    Integration(Arc<Integration>) "integration" in integrations by (name: Name) level 4;
+    Tenant(Tenant) "tenant" in tenants by (name: TenantName) with "Only::<1>";
+    App(App) "app" in apps by (tenant: TenantName, name: Name) with "Only::<1>";
+    Key(Key) "key" in keys by (name: Name) with "Only::<1>";
+    Provider(Box<Provider>) "provider" in providers by (name: Name) with "Only::<1>";
+    Model(Box<Model>) "model" in models by (name: ModelName) with "Only::<1>";
+    Group(ModelGroup) "group" in groups by (name: ModelName) with "Only::<1>";
+    Route(Route) "route" in routes by (name: ModelName) with "Only::<1>";
+    Budget(Budget) "budget" in budgets by (name: Name) with "Only::<1>";
+    Issuer(Issuer) "issuer" in issuers by (name: Name) with "Only::<2>";
+    RoleBinding(RoleBinding) "role_binding" in role_bindings by (name: Name) with "Only::<2>";
+    Region(Region) "region" in regions by (name: RegionName) with "Only::<2>";
+    Guardrail(Guardrail) "guardrail" in guardrails by (name: Name) with "Only::<2>";
+    Prompt(Prompt) "prompt" in prompts by (name: Name) with "Only::<2>";
+    DnsZone(ManagedZone) "dns_zone" in dns_zones by (name: Name) with "Only::<4>";
+    Integration(Arc<Integration>) "integration" in integrations by (name: Name) with "Only::<4>";
 }
 
 impl ObjectKind {
@@ -200,7 +194,7 @@ pub enum Change {
     Put(CatalogObject),
     Remove(ObjectId),
     /// Gives an existing object to an owner. A put keeps the owner.
-    SetOwner(Only<2, (ObjectId, Owner)>),
+    SetOwner(#[serde(with = "Only::<2>")] (ObjectId, Owner)),
 }
 
 /// Only the name of an app has several parts, so only it can have too few.
@@ -223,11 +217,5 @@ impl<T> VariantContent<T> for T {
 impl<T> VariantContent<T> for Box<T> {
     fn into_object(self) -> T {
         *self
-    }
-}
-
-impl<const LEVEL: u16, T> VariantContent<T> for Only<LEVEL, T> {
-    fn into_object(self) -> T {
-        self.0
     }
 }

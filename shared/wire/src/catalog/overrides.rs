@@ -28,8 +28,8 @@ pub struct RequestOverrides {
     /// Fields to set in every chat request, with their values as JSON.
     pub set: BTreeMap<String, String>,
     /// The policy for a caller's fields that have no price.
-    #[serde(default)]
-    pub unpriced: Since<2, UnpricedPolicy>,
+    #[serde(default, with = "Since::<2>")]
+    pub unpriced: UnpricedPolicy,
 }
 
 impl RequestOverrides {
@@ -56,7 +56,7 @@ impl RequestOverrides {
         let below = below.clone();
         let streams_below = below.stream_path.filter(|_path| above.chat_path.is_none());
         Self {
-            unpriced: Since(above.unpriced.merged_over(&below.unpriced)),
+            unpriced: above.unpriced.merged_over(&below.unpriced),
             stream_path: above.stream_path.or(streams_below),
             chat_path: above.chat_path.or(below.chat_path),
             embeddings_path: above.embeddings_path.or(below.embeddings_path),

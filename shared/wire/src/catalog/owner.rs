@@ -33,14 +33,14 @@ impl Change {
     pub fn id(&self) -> ObjectId {
         match self {
             Self::Put(object) => object.id(),
-            Self::Remove(id) | Self::SetOwner(base::Only((id, _))) => id.clone(),
+            Self::Remove(id) | Self::SetOwner((id, _)) => id.clone(),
         }
     }
 
     /// The change that gives an object to `owner`.
     #[must_use]
     pub const fn set_owner(id: ObjectId, owner: Owner) -> Self {
-        Self::SetOwner(base::Only((id, owner)))
+        Self::SetOwner((id, owner))
     }
 }
 
@@ -59,7 +59,7 @@ impl Catalog {
             ObjectId::Key(name) => is_api_key(name),
             ObjectId::Budget(name) if self.owner(id) == Owner::Api => {
                 let scope = self.budgets.get(name).map(|budget| &budget.scope);
-                matches!(scope, Some(BudgetScope::Key(key) | BudgetScope::KeyModel(base::Only((key, _)))) if is_api_key(key))
+                matches!(scope, Some(BudgetScope::Key(key) | BudgetScope::KeyModel((key, _))) if is_api_key(key))
             }
             _other => false,
         }
@@ -76,7 +76,7 @@ impl Catalog {
 
     /// The changes of owner from this configuration to `new`. A removal implies one.
     pub(super) fn owner_changes_to(&self, new: &Self) -> Vec<Change> {
-        let changed = self.api_owned.0.diff(&new.api_owned.0);
+        let changed = self.api_owned.diff(&new.api_owned);
         let remaining = changed.filter(|owner| owner.new.is_some() || new.object(owner.key).is_some());
         remaining.map(|owner| Change::set_owner(owner.key.clone(), new.owner(owner.key))).collect()
     }

@@ -86,7 +86,7 @@ impl Catalog {
     /// The terms of a tenant's personal keys.
     #[must_use]
     pub fn personal_keys(&self, tenant: &TenantName) -> Option<&Arc<PersonalKeys>> {
-        self.apps.get(&(tenant.clone(), PERSONAL_APP.parse().ok()?))?.personal_keys.0.as_ref()
+        self.apps.get(&(tenant.clone(), PERSONAL_APP.parse().ok()?))?.personal_keys.as_ref()
     }
 
     /// The names and patterns that a key may request, by its own list and that of personal keys; `None` for all.

@@ -43,11 +43,11 @@ pub struct DefaultPrices {
     /// The fee of one web search.
     pub web_search: Option<NanoUsd>,
     /// The fees of other hosted tools, and whether a reported cost is the charge.
-    #[serde(default)]
-    pub extras: Since<3, ExtraPrices>,
+    #[serde(default, with = "Since::<3>")]
+    pub extras: ExtraPrices,
     /// The estimated price of its models that have none. A price without versions turns the estimate off.
-    #[serde(default)]
-    pub unlisted: Since<4, Option<Price>>,
+    #[serde(default, with = "Since::<4>")]
+    pub unlisted: Option<Price>,
 }
 
 /// The policy for request fields that would raise the price, or change the model or the output cap, and have no price.
@@ -93,7 +93,7 @@ impl Model {
     /// Takes over the provider's default prices, its policy for unpriced fields, and a service tier that it sets or removes.
     /// A model that clients call with their own credentials is free.
     pub fn inherit_pricing(&mut self, provider: &Provider) {
-        self.request.unpriced.0 = self.request.unpriced.merged_over(&provider.request.unpriced);
+        self.request.unpriced = self.request.unpriced.merged_over(&provider.request.unpriced);
         for (name, value) in TIER_FIELDS.iter().filter_map(|name| provider.request.set.get_key_value(*name)) {
             self.request.set.entry(name.clone()).or_insert_with(|| value.clone());
         }
@@ -102,7 +102,7 @@ impl Model {
         if provider.auth.is_client() {
             self.price = Some(Price::flat(base::Rates::default()));
             if self.request.unpriced.action.is_none() {
-                self.request.unpriced.0.allowed.extend(COST_ONLY_FIELDS.map(str::to_owned));
+                self.request.unpriced.allowed.extend(COST_ONLY_FIELDS.map(str::to_owned));
             }
             return;
         }
@@ -187,8 +187,8 @@ fn add_service_tiers(version: &mut PriceVersion, defaults: &DefaultPrices) {
     for (&tier, &per_mille) in &defaults.service_tiers {
         if version.service_price(tier).is_none() {
             let price = version.scaled(tier, per_mille);
-            version.service_tiers.0.push(price);
+            version.service_tiers.push(price);
         }
     }
-    version.service_tiers.0.sort_by_key(|price| price.tier);
+    version.service_tiers.sort_by_key(|price| price.tier);
 }

@@ -71,5 +71,6 @@ pub struct RoleBinding {
     /// Names of admin API tokens.
     pub tokens: Vec<Name>,
     /// Unless it is empty, this names the issuer's users who have one of the listed values in every one of these claims.
-    pub claims: Since<3, BTreeMap<String, Vec<String>>>,
+    #[serde(with = "Since::<3>")]
+    pub claims: BTreeMap<String, Vec<String>>,
 }

@@ -52,8 +52,8 @@ pub struct GroupScoring {
     /// Ratings that differ from [`ModelRating::default`].
     pub ratings: BTreeMap<ModelName, ModelRating>,
     /// If set, the terms are learned for each kind of call.
-    #[serde(default)]
-    pub learning: Since<2, Option<Learning>>,
+    #[serde(default, with = "Since::<2>")]
+    pub learning: Option<Learning>,
 }
 
 /// The settings of learned routing.

@@ -36,17 +36,17 @@ pub struct ServingPolicy {
     /// The resources that a replica needs, if the mesh starts the replicas.
     pub placement: Option<ResourceProfile>,
     /// Whether the servers load a model when a request names it; `None` if edges find that out.
-    #[serde(default)]
-    pub on_demand: base::Since<3, Option<bool>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub on_demand: Option<bool>,
     /// A path that is requested as the health check.
-    #[serde(default)]
-    pub health_path: base::Since<3, Option<String>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub health_path: Option<String>,
     /// Whether each tenant gets its own `cache_salt`; `None` if it does at known engines.
-    #[serde(default)]
-    pub cache_salt: base::Since<4, Option<bool>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub cache_salt: Option<bool>,
     /// Whether a client's `priority` reaches the servers; `None` if it does except at known engines.
-    #[serde(default)]
-    pub client_priority: base::Since<4, Option<bool>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub client_priority: Option<bool>,
 }
 
 impl Default for ServingPolicy {
@@ -98,20 +98,15 @@ pub enum BalancePolicy {
     /// The most free GPU memory, as the servers report it.
     Headroom,
     /// Each replica in turn, as often as its weight.
-    RoundRobin(base::Only<2, ()>),
+    RoundRobin(#[serde(with = "base::Only::<2>")] ()),
     /// A random replica, with a probability proportional to its weight.
-    Weighted(base::Only<2, ()>),
+    Weighted(#[serde(with = "base::Only::<2>")] ()),
 }
 
 impl BalancePolicy {
     /// All policies.
-    pub const ALL: [Self; 5] = [
-        Self::Affinity,
-        Self::LeastOutstanding,
-        Self::Headroom,
-        Self::RoundRobin(base::Only(())),
-        Self::Weighted(base::Only(())),
-    ];
+    pub const ALL: [Self; 5] =
+        [Self::Affinity, Self::LeastOutstanding, Self::Headroom, Self::RoundRobin(()), Self::Weighted(())];
 
     /// The name in configuration files.
     #[must_use]
@@ -165,8 +160,8 @@ pub struct ResourceProfile {
     /// Passed to drivers. Replicas of another version are replaced one by one.
     pub version: Name,
     /// Replica counts, GPUs and the settings of each replica.
-    #[serde(default)]
-    pub controls: base::Since<4, Arc<PlacementControls>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub controls: Arc<PlacementControls>,
 }
 
 impl ResourceProfile {

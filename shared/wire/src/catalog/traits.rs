@@ -25,7 +25,7 @@ macro_rules! model_traits {
         #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
         pub struct ModelTraits {
             $($(#[$doc])+ pub $name: Option<$kind>,)+
-            $($(#[$doc_3])+ #[serde(default)] pub $name_3: Since<3, Option<$kind_3>>,)+
+            $($(#[$doc_3])+ #[serde(default, with = "Since::<3>")] pub $name_3: Option<$kind_3>,)+
         }
 
         impl ModelTraits {
@@ -38,7 +38,7 @@ macro_rules! model_traits {
             pub fn merged_over(&self, below: &Self) -> Self {
                 Self {
                     $($name: self.$name.as_ref().or(below.$name.as_ref()).cloned(),)+
-                    $($name_3: Since(self.$name_3.0.or(below.$name_3.0)),)+
+                    $($name_3: self.$name_3.or(below.$name_3),)+
                 }
             }
 
@@ -49,7 +49,7 @@ macro_rules! model_traits {
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), String> {
                 match name {
                     $(stringify!($name) => self.$name = Some(TraitValue::parse(text)?),)+
-                    $(stringify!($name_3) => self.$name_3 = Since(Some(TraitValue::parse(text)?)),)+
+                    $(stringify!($name_3) => self.$name_3 = Some(TraitValue::parse(text)?),)+
                     _other => return Err("is not a trait".to_owned()),
                 }
                 Ok(())
@@ -59,7 +59,7 @@ macro_rules! model_traits {
             pub fn entries(&self) -> impl Iterator<Item = (&'static str, TraitKind, String)> + use<> {
                 [$(self.$name.as_ref().map(|value| (stringify!($name), <$kind>::KIND, value.text()))),+]
                     .into_iter()
-                    .chain([$(self.$name_3.0.map(|value| (stringify!($name_3), <$kind_3>::KIND, value.text()))),+])
+                    .chain([$(self.$name_3.map(|value| (stringify!($name_3), <$kind_3>::KIND, value.text()))),+])
                     .flatten()
             }
         }

@@ -14,13 +14,14 @@ struct Released {
 struct Grown {
     id: u32,
     name: String,
-    expires: Since<2, Option<u64>>,
+    #[serde(default, with = "Since::<2>")]
+    expires: Option<u64>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 enum Message {
     Old(u32),
-    New(Only<2, u32>),
+    New(#[serde(with = "Only::<2>")] u32),
 }
 
 fn released() -> Released {
@@ -28,7 +29,7 @@ fn released() -> Released {
 }
 
 fn grown(expires: Option<u64>) -> Grown {
-    Grown { id: 7, name: "a".into(), expires: Since(expires) }
+    Grown { id: 7, name: "a".into(), expires: expires }
 }
 
 #[test]
@@ -52,7 +53,7 @@ fn one_new_value_raises_the_level_of_the_whole_payload() {
 fn an_append_starts_at_the_given_level_and_a_failed_one_leaves_nothing() {
     let mut buffer = vec![42];
     append(&mut buffer, &grown(None), 2..=2).unwrap();
-    assert!(append(&mut buffer, &Message::New(Only(1)), 1..=1).is_err());
+    assert!(append(&mut buffer, &Message::New(1), 1..=1).is_err());
     append(&mut buffer, &grown(Some(9)), 1..=3).unwrap();
     assert_eq!(buffer, [42, 0xFF, 2, 7, 1, b'a', 0, 0xFF, 2, 7, 1, b'a', 1, 9]);
     assert_eq!(decode(&buffer[1..7]), Ok(grown(None)));
@@ -62,8 +63,8 @@ fn an_append_starts_at_the_given_level_and_a_failed_one_leaves_nothing() {
 fn a_ceiling_leaves_out_new_fields_and_refuses_new_variants() {
     assert_eq!(encode_at(&grown(Some(9)), 1), encode(&released()));
     assert_eq!(encode_at(&Message::Old(1), 1).unwrap(), [0, 1]);
-    assert_eq!(encode_at(&Message::New(Only(1)), 1), Err(CodecError::Level { required: 2, allowed: 1 }));
-    assert_eq!(decode(&encode_at(&Message::New(Only(1)), 2).unwrap()), Ok(Message::New(Only(1))));
+    assert_eq!(encode_at(&Message::New(1), 1), Err(CodecError::Level { required: 2, allowed: 1 }));
+    assert_eq!(decode(&encode_at(&Message::New(1), 2).unwrap()), Ok(Message::New(1)));
 }
 
 #[test]

@@ -17,7 +17,8 @@ pub struct LoadDatagram {
     /// At most [`LoadDatagram::MAX_SIGNALS`].
     pub signals: Vec<LoadSignal>,
     /// Where the sender has sent prompts.
-    pub prefixes: base::Since<3, Vec<crate::prompt::PrefixNote>>,
+    #[serde(with = "base::Since::<3>")]
+    pub prefixes: Vec<crate::prompt::PrefixNote>,
 }
 
 impl LoadDatagram {
@@ -39,13 +40,13 @@ pub enum LoadSignal {
         prefill_us: u32,
     },
     /// Sent to all edges at most once a second, in datagrams without other signals: the learned speed of a pool's replicas.
-    Speed(base::Only<3, (PoolId, SpeedProfile)>),
+    Speed(#[serde(with = "base::Only::<3>")] (PoolId, SpeedProfile)),
     /// Sent within the region, as the last signal: one bit for each cause that keeps this edge from serving.
-    Impairments(base::Only<3, u8>),
+    Impairments(#[serde(with = "base::Only::<3>")] u8),
     /// Sent within the region, in datagrams without other signals: a limit that this edge has set, by [`replica_key`].
-    Limit(base::Only<4, (u64, LearnedLimit)>),
+    Limit(#[serde(with = "base::Only::<4>")] (u64, LearnedLimit)),
     /// Sent within the region, in datagrams without other signals: a call that has succeeded, by [`replica_key`].
-    Timing(base::Only<4, (u64, CallTiming)>),
+    Timing(#[serde(with = "base::Only::<4>")] (u64, CallTiming)),
 }
 
 /// The response times of one call at a replica, from which its limit is learned.
@@ -111,9 +112,7 @@ mod tests {
             uncached_tokens: most,
             output_tokens: most,
         };
-        for signal in
-            [LoadSignal::Load(PoolId(u16::MAX), load), LoadSignal::Timing(base::Only((u64::MAX, timing)))]
-        {
+        for signal in [LoadSignal::Load(PoolId(u16::MAX), load), LoadSignal::Timing((u64::MAX, timing))] {
             let datagram = LoadDatagram {
                 sequence: u64::MAX,
                 receives_nothing: true,

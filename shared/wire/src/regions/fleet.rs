@@ -22,24 +22,19 @@ pub struct Fleet {
     #[serde(rename = "troubles")]
     pub problems: Vec<String>,
     /// The nodes in detail. An edge of release 0.3 reports neither this nor the fields below.
-    #[serde(default)]
-    #[schema(value_type = Vec<GpuNode>)]
-    pub inventory: base::Since<4, Vec<GpuNode>>,
-    #[serde(default)]
-    #[schema(value_type = AllocationMode)]
-    pub mode: base::Since<4, AllocationMode>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub inventory: Vec<GpuNode>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub mode: AllocationMode,
     /// The GPUs of each replica, by its name.
-    #[serde(default)]
-    #[schema(value_type = BTreeMap<Name, GpuAllocation>)]
-    pub allocations: base::Since<4, BTreeMap<Name, GpuAllocation>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub allocations: BTreeMap<Name, GpuAllocation>,
     /// The outcome of each model's recent starts.
-    #[serde(default)]
-    #[schema(value_type = BTreeMap<ModelName, FleetModel>)]
-    pub models: base::Since<4, BTreeMap<ModelName, FleetModel>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub models: BTreeMap<ModelName, FleetModel>,
     /// The draining replicas whose stop has failed, so that their GPUs stay in use.
-    #[serde(default)]
-    #[schema(value_type = Vec<Name>)]
-    pub failed_stops: base::Since<4, Vec<Name>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub failed_stops: Vec<Name>,
 }
 
 /// A machine with GPUs of one kind.
@@ -121,7 +116,7 @@ impl PlacedReplica {
             requests_per_min: None,
             tokens_per_min: None,
             authenticated: false.into(),
-            policy: base::Since::default(),
+            policy: Default::default(),
         }
     }
 }

@@ -33,25 +33,32 @@ pub struct EdgeObservations {
     /// The GPUs of the edge's region, if this edge runs their driver.
     pub fleet: Option<Fleet>,
     /// The IDs of the registrations in its region whose heartbeats it has missed for their model's timeout.
-    pub missed_heartbeats: base::Since<2, BTreeSet<u64>>,
+    #[serde(with = "base::Since::<2>")]
+    pub missed_heartbeats: BTreeSet<u64>,
     /// The requests that ended since its last report; `None` below level 2.
-    pub traffic: base::Since<2, Option<TrafficReport>>,
+    #[serde(default, with = "base::Since::<2>")]
+    pub traffic: Option<TrafficReport>,
     /// The positions of the regions in its DNS zone.
-    pub coordinates: base::Since<2, BTreeMap<RegionName, Coordinates>>,
+    #[serde(with = "base::Since::<2>")]
+    pub coordinates: BTreeMap<RegionName, Coordinates>,
     /// What fails at the replicas in its region.
-    pub problems: base::Since<3, Vec<super::ReplicaProblem>>,
+    #[serde(with = "base::Since::<3>")]
+    pub problems: Vec<super::ReplicaProblem>,
     /// The replicas in its region that it found in DNS.
-    pub discovered: base::Since<3, Vec<DiscoveredReplicas>>,
+    #[serde(with = "base::Since::<3>")]
+    pub discovered: Vec<DiscoveredReplicas>,
     /// The listed nodes from which it receives nothing.
-    pub silent_nodes: base::Since<3, BTreeSet<Name>>,
+    #[serde(with = "base::Since::<3>")]
+    pub silent_nodes: BTreeSet<Name>,
     /// Its bucket, if it has one.
-    pub bucket: base::Since<3, Option<Box<crate::stored::BucketStatus>>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub bucket: Option<Box<crate::stored::BucketStatus>>,
     /// The contexts that the servers in its region list, for the models whose output only their context bounds.
-    #[serde(default)]
-    pub contexts: base::Since<4, BTreeMap<ModelName, base::Tokens>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub contexts: BTreeMap<ModelName, base::Tokens>,
     /// The edge's evidence on providers and replicas; `None` below level 4.
-    #[serde(default)]
-    pub targets: base::Since<4, Option<super::TargetReport>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub targets: Option<super::TargetReport>,
 }
 
 /// One edge's view of one pool.
@@ -66,10 +73,11 @@ pub struct PoolObservations {
     /// Sites whose status is not `Up`.
     pub unhealthy_sites: BTreeMap<Site, SiteStatus>,
     /// The learned speed of the replicas in its own region.
-    pub speed: base::Since<3, Option<crate::catalog::SpeedProfile>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub speed: Option<crate::catalog::SpeedProfile>,
     /// The requests for a placed model; `None` for other models.
-    #[serde(default)]
-    pub demand: base::Since<4, Option<PoolDemand>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub demand: Option<PoolDemand>,
 }
 
 /// One edge's requests for a placed model since its last report.
@@ -189,11 +197,11 @@ pub struct PlanMetadata {
     /// The replica counts that this edge's driver should run.
     pub desired_replicas: BTreeMap<ModelName, u16>,
     /// The largest of all edges' [`EdgeObservations::contexts`].
-    #[serde(default)]
-    pub contexts: base::Since<4, BTreeMap<ModelName, base::Tokens>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub contexts: BTreeMap<ModelName, base::Tokens>,
     /// The placed models that are starting or cannot start.
-    #[serde(default)]
-    pub starts: base::Since<4, BTreeMap<ModelName, StartState>>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub starts: BTreeMap<ModelName, StartState>,
 }
 
 /// Tells edges whether requests should wait for a replica of a placed model.

@@ -74,7 +74,7 @@ fn key_pauses() {
     let provider = "p".parse().unwrap();
     let key = "k".parse().unwrap();
     let pause = wire::control::KeyPause { provider, key, model: "m".parse().ok(), wait_ms: 50_000 };
-    golden("key-pauses", &(StreamPurpose::KeyPauses(base::Only(())), pause));
+    golden("key-pauses", &(StreamPurpose::KeyPauses(()), pause));
 }
 
 #[test]
@@ -88,11 +88,7 @@ fn detours_and_credentials() {
         (UpstreamId::Provider("p".parse().unwrap()), issued([("k".parse().unwrap(), secret)].into())),
         (UpstreamId::Replica("m".parse().unwrap(), "r".parse().unwrap()), issued([].into())),
     ];
-    let openings = (
-        StreamPurpose::Credentials(Only(())),
-        StreamPurpose::Detour(Only(())),
-        StreamPurpose::Ping(Only(())),
-    );
+    let openings = (StreamPurpose::Credentials(()), StreamPurpose::Detour(()), StreamPurpose::Ping(()));
     let detour = wire::control::Detour { to: "e".parse().unwrap(), opening: StreamPurpose::Call };
     let set = CredentialSet { stamp: stamp(), upstreams: upstreams.into() };
     golden("detours-and-credentials", &(openings, detour, set));
@@ -153,7 +149,9 @@ fn owners_of_stored_objects() {
         user,
     };
     let owners = vec![owner("t", None), owner("t@7", Some((5, UserHash(6))))];
-    golden("object-owners", &Some(base::Since::<3, _>(owners)));
+    #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    struct Owners(#[serde(with = "base::Since::<3>")] Vec<wire::stored::ObjectOwner>);
+    golden("object-owners", &Some(Owners(owners)));
 }
 
 #[test]
@@ -201,7 +199,7 @@ fn a_clients_credential_keeps_its_bytes_and_reaches_no_older_node() {
     let account = vec![("a".to_owned(), "b".to_owned())];
     let credential = ClientCredential { header: Bearer, secret: "s".to_owned(), account };
     let sent = ForwardedCredential { provider: "p".parse().unwrap(), credential };
-    let auth = Auth::Client(base::Only(()));
+    let auth = Auth::Client(());
     assert!(wire::codec::encode_at(&auth, 3).is_err());
     golden("level-4-client-credential", &(auth, sent.clone(), Dialect, Azure));
     let head = CallHead { credential: Some(Box::new(sent)).into(), ..call_head() };
@@ -251,7 +249,7 @@ fn catalogue_facts() {
     let date = "d".to_owned();
     let filled = vec!["f".to_owned()];
     let stored = StoredFacts {
-        kept: base::Since::default(),
+        kept: Default::default(),
         selector,
         date,
         rank: 2,
@@ -272,7 +270,7 @@ fn regions() {
     let load = PoolLoadReport { sequence: 1, age_ms: 2, replicas: 3, calls: 4, waits_ms: [5, 6, 7, 8] };
     let replica = replica_key(&"m".parse().unwrap(), &"r".parse().unwrap());
     let beacon = LoadDatagram {
-        prefixes: base::Since::default(),
+        prefixes: Default::default(),
         sequence: 9,
         receives_nothing: true,
         signals: vec![
@@ -373,7 +371,7 @@ fn openings() {
 
 #[test]
 fn openings_of_level_2() {
-    let purposes: [fn(base::Only<2, ()>) -> StreamPurpose; 15] = [
+    let purposes: [fn(()) -> StreamPurpose; 15] = [
         StreamPurpose::Credentials,
         StreamPurpose::Detour,
         StreamPurpose::Ping,
@@ -390,8 +388,8 @@ fn openings_of_level_2() {
         StreamPurpose::Requests,
         StreamPurpose::Capture,
     ];
-    golden("openings-2", &Vec::from(purposes.map(|purpose| purpose(base::Only(())))));
-    golden("opening-edge-query", &StreamPurpose::EdgeQuery(base::Only(())));
+    golden("openings-2", &Vec::from(purposes.map(|purpose| purpose(()))));
+    golden("opening-edge-query", &StreamPurpose::EdgeQuery(()));
 }
 
 #[test]
@@ -509,7 +507,7 @@ fn to_central() -> Vec<ToCentral> {
         last: Some(Incarnation(4)),
         mesh: "127.0.0.1:7000".parse().unwrap(),
         have: Some((stamp(), Epoch(9))),
-        progress: base::Since(None),
+        progress: None,
     };
     vec![
         ToCentral::Hello(hello),
@@ -569,7 +567,7 @@ fn to_edge() -> Vec<ToEdge> {
             epoch: Epoch(9),
             changes: vec![Change::Remove(ObjectId::Model("m".parse().unwrap()))],
         },
-        ToEdge::Nodes { stamp: stamp(), nodes: vec![node], directory: base::Since::default() },
+        ToEdge::Nodes { stamp: stamp(), nodes: vec![node], directory: Default::default() },
         ToEdge::Grants(CreditGrants {
             era: Era(1),
             incarnation: Incarnation(5),
@@ -603,9 +601,9 @@ fn receipt() -> Receipt {
         attempts: 2,
         usage: usage(),
         estimated: false,
-        tenant_generation: base::Since(0),
-        requested_model: base::Since(None),
-        routing: base::Since::default(),
+        tenant_generation: 0,
+        requested_model: None,
+        routing: Default::default(),
         price_from: Some(WallMs::from_millis(1_700_000_000_000)),
         cost: NanoUsd(1_234_567),
         outcome: Outcome::Cut,
@@ -656,19 +654,19 @@ fn call_head() -> CallHead {
         residency: wire::catalog::Residency::default(),
         input: Tokens(1),
         session: None,
-        prompt: base::Since::default(),
-        keys: base::Since::default(),
+        prompt: Default::default(),
+        keys: Default::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         batch_line: None.into(),
         wildcard_match: None.into(),
         retries: None.into(),
         batch: None.into(),
-        replica_tags: base::Since::default(),
-        shortened: base::Since::default(),
-        may_retain: base::Since::default(),
-        credential: base::Since::default(),
-        purpose: base::Since::default(),
+        replica_tags: Default::default(),
+        shortened: Default::default(),
+        may_retain: Default::default(),
+        credential: Default::default(),
+        purpose: Default::default(),
     }
 }
 
@@ -688,7 +686,7 @@ fn tail() -> CallTail {
         usage: Some(usage()),
         reached_upstream: true,
         hops: vec![hop(Err(Code::UpstreamUnreachable)), hop(Ok(200))],
-        unreported_bytes: base::Since(None),
+        unreported_bytes: None,
         unknown_counters: Vec::new().into(),
         reason: None.into(),
     }
@@ -724,21 +722,21 @@ fn group() -> ModelGroup {
         models: vec!["m".parse().unwrap()],
         scoring: Some(
             GroupScoring {
-                learning: base::Since::default(),
+                learning: Default::default(),
                 score_weights: ScoreTerm::ALL.into_iter().zip(1..).collect(),
                 ratings: [("m".parse().unwrap(), ModelRating::default())].into(),
             }
             .into(),
         ),
-        policy: base::Since::default(),
+        policy: Default::default(),
     }
 }
 
 fn provider() -> Provider {
     Provider {
-        default_prices: base::Since::default(),
-        profile: base::Since::default(),
-        network: base::Since::default(),
+        default_prices: Default::default(),
+        profile: Default::default(),
+        network: Default::default(),
         name: "p".parse().unwrap(),
         dialect: Dialect::Openai,
         auth: Auth::Dialect,
@@ -750,11 +748,11 @@ fn provider() -> Provider {
             concurrency: Some(50),
             requests_per_min: Some(500),
             tokens_per_min: Some(200_000),
-            extra_limits: base::Since::default(),
+            extra_limits: Default::default(),
         }],
         region: None,
         direct: Vec::new().into(),
-        policy: base::Since::default(),
+        policy: Default::default(),
     }
 }
 
@@ -783,14 +781,14 @@ fn model() -> Model {
             requests_per_min: Some(60),
             tokens_per_min: Some(70_000),
             authenticated: false.into(),
-            policy: base::Since::default(),
+            policy: Default::default(),
         }],
         provider: Some("p".parse().unwrap()),
         timeouts: Timeouts::default(),
         limits: Limits { tokens_per_min: Some(90_000), ..Limits::default() },
         serving: std::sync::Arc::default(),
-        profile: base::Since::default(),
-        policy: base::Since::default(),
+        profile: Default::default(),
+        policy: Default::default(),
     }
 }
 
@@ -802,7 +800,7 @@ const fn tenant_limits() -> Limits {
         requests_per_min: Some(300),
         tokens_per_min: None,
         tokens_per_day: Some(5_000_000),
-        scope: base::Since(None),
+        scope: None,
     }
 }
 
@@ -819,8 +817,8 @@ fn all_objects() -> Vec<CatalogObject> {
             mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
-            credit: base::Since::default(),
-            user_limits: base::Since::default(),
+            credit: Default::default(),
+            user_limits: Default::default(),
         })
     };
     vec![
@@ -832,16 +830,16 @@ fn all_objects() -> Vec<CatalogObject> {
             weight: 3,
             priority: Priority::Interactive,
             steering: std::sync::Arc::default(),
-            storage: base::Since::default(),
-            policy: base::Since::default(),
+            storage: Default::default(),
+            policy: Default::default(),
         }),
         CatalogObject::App(App {
             tenant: "acme".parse().unwrap(),
             name: "chat".parse().unwrap(),
             limits: Limits { concurrency: Some(2), ..Limits::default() },
-            policy: base::Since::default(),
-            generation: base::Since(0),
-            personal_keys: base::Since(None),
+            policy: Default::default(),
+            generation: 0,
+            personal_keys: None,
         }),
         CatalogObject::Key(Key {
             name: "k1".parse().unwrap(),
@@ -853,8 +851,8 @@ fn all_objects() -> Vec<CatalogObject> {
             debug: true,
             revoked: false,
             priority: Priority::Batch,
-            policy: base::Since::default(),
-            lifecycle: base::Since::default(),
+            policy: Default::default(),
+            lifecycle: Default::default(),
         }),
         CatalogObject::from(provider()),
         CatalogObject::from(model()),
@@ -866,7 +864,7 @@ fn all_objects() -> Vec<CatalogObject> {
             targets: vec![RouteTarget { model: "g".parse().unwrap(), weight: 3 }],
             stale_if_error_s: Some(60),
             last_resort: Some("small".parse().unwrap()),
-            policy: base::Since::default(),
+            policy: Default::default(),
         }),
         budget(BudgetScope::Tenant("acme".parse().unwrap()), Window::Hour, Unit::Requests),
         budget(
@@ -918,7 +916,7 @@ fn soft_budget() -> CatalogObject {
         })
         .into(),
         horizon_ms: 1,
-        credit: base::Since::default(),
-        user_limits: base::Since::default(),
+        credit: Default::default(),
+        user_limits: Default::default(),
     })
 }

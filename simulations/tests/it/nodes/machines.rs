@@ -95,7 +95,7 @@ async fn guarded_keys(world: World) {
     let mut machine = cluster.invite("central", "us", 2).await;
     assert_eq!(machine.token.machine().unwrap().members, [("c1".to_owned(), MESH_PORT)]);
     assert!(cluster.redeem(&machine, SECOND).await.unwrap().member.is_some());
-    machine.request.machine.0.as_mut().unwrap().proof = [0; 32];
+    machine.request.machine.as_mut().unwrap().proof = [0; 32];
     assert!(cluster.redeem(&machine, SECOND).await.unwrap_err().contains("used up"));
     for (ttl_s, uses, why) in [(60, 2, "one use"), (100_000, 1, "between 1s and 1d")] {
         let terms = json!({"role": "central", "region": "us", "ttl_s": ttl_s, "uses": uses, "machine": true});
@@ -202,7 +202,7 @@ impl Cluster {
         let at = self.pod("c1").at(MESH_PORT);
         let exchange = async move { host.timeout(patience, token.redeem(&host, at, &request)).await };
         match self.host.spawn("join", exchange).await.unwrap() {
-            Ok(Ok(JoinResponse::Machine(grant))) => Ok(*grant.0),
+            Ok(Ok(JoinResponse::Machine(grant))) => Ok(*grant),
             other => Err(format!("{other:?}")),
         }
     }

@@ -32,8 +32,8 @@ pub(in crate::catalog) fn problems(old: &Catalog, new: &Catalog) -> Vec<CatalogP
         checker.content_policies();
     }
     changed(&old.budgets, &new.budgets).for_each(|budget| checker.budget(budget));
-    changed(&old.issuers.0, &new.issuers.0).for_each(|issuer| checker.issuer(issuer));
-    changed(&old.role_bindings.0, &new.role_bindings.0).for_each(|binding| checker.role_binding(binding));
+    changed(&old.issuers, &new.issuers).for_each(|issuer| checker.issuer(issuer));
+    changed(&old.role_bindings, &new.role_bindings).for_each(|binding| checker.role_binding(binding));
     checker.problems.extend(crate::integrations::webhook_problems(new));
     checker.problems
 }

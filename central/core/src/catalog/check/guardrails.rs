@@ -1,6 +1,6 @@
 //! Checks external guards, and the references to guardrails and prompts.
 
-use base::{ModelName, Name, Only, TenantName};
+use base::{ModelName, Name, TenantName};
 use wire::catalog::guardrail::{GuardApi, GuardEndpoint};
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Auth, Catalog, Guardrail, ObjectId, Operation, PromptRef, Route, Tenant};
@@ -11,7 +11,7 @@ use crate::catalog::{guard_reach, url};
 impl Checker<'_> {
     pub(super) fn external_guard(&mut self, guardrail: &Guardrail) {
         let Some(guard) = guardrail.external() else { return };
-        let id = ObjectId::Guardrail(Only(guardrail.name.clone()));
+        let id = ObjectId::Guardrail(guardrail.name.clone());
         if let GuardApi::Moderation { model, .. } = &guard.api {
             self.moderation_model(&id, model);
         }

@@ -68,7 +68,7 @@ impl Checker<'_> {
     }
 
     fn mcp_token_exchange(&mut self, id: &ObjectId, model: &Model) {
-        let usage = model.policy.mcp.as_ref().and_then(|server| server.forward.0.as_ref()?.token);
+        let usage = model.policy.mcp.as_ref().and_then(|server| server.forward.as_ref()?.token);
         let provider = model.provider.as_ref().and_then(|name| self.catalog.providers.get(name));
         let has_client = model.replicas.is_empty()
             && provider.is_some_and(|provider| matches!(provider.auth, Auth::Oauth2(_)));

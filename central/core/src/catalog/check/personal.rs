@@ -12,7 +12,7 @@ const MAX_LIFETIME_S: u32 = 366 * 86_400;
 
 impl Checker<'_> {
     pub(super) fn personal_keys(&mut self, id: &ObjectId, app: &App) {
-        let Some(terms) = &app.personal_keys.0 else { return };
+        let Some(terms) = &app.personal_keys else { return };
         if app.name.as_str() != PERSONAL_APP {
             self.add(id, "name", format!("an app with `personal_keys` must be named {PERSONAL_APP}"));
         }

@@ -129,7 +129,7 @@ impl Checker<'_> {
 
     /// Checks passthrough routes. They are models, but clients reach them only below `/passthrough`.
     pub(super) fn passthrough(&mut self, id: &ObjectId, model: &Model) {
-        let Some(route) = &model.policy.passthrough.0 else {
+        let Some(route) = &model.policy.passthrough else {
             if model.operations.contains(&Operation::Passthrough) {
                 self.add(id, "passthrough", "is required for the operation `passthrough`; list its `paths`");
             }

@@ -28,7 +28,7 @@ fn reserved_credit_is_neither_spent_nor_granted_until_its_edge_tells_or_it_is_re
         world.ask(0, 80);
         world.spend(0, 30);
         let edge = world.ledger.edges.keys().next().unwrap().clone();
-        let reserve = decision("gone", DecisionKind::Reserve(Only((edge.clone(), None))));
+        let reserve = decision("gone", DecisionKind::Reserve((edge.clone(), None)));
         assert_eq!(
             world.ledger.decide(WallMs::from_millis(NOON), &reserve).unwrap().rows[0].amount,
             Amount(80)

@@ -75,7 +75,7 @@ fn following(model: &Model, before: Option<&Audience>, offered: &Audience) -> Op
     let is_inherited = !own.is_private() || is_marked || (before == Some(own) && copies::is_copy(model));
     let mut changed = model.clone();
     if is_inherited {
-        Arc::make_mut(&mut changed.policy.0).audience.clone_from(offered);
+        Arc::make_mut(&mut changed.policy).audience.clone_from(offered);
         if let Some(mut facts) = model.stored_facts().cloned() {
             facts.filled.retain(|field| field != TENANTS);
             facts.filled.extend(offered.is_private().then(|| TENANTS.to_owned()));
@@ -84,6 +84,6 @@ fn following(model: &Model, before: Option<&Audience>, offered: &Audience) -> Op
         return Some(changed);
     }
     // An equal list without the mark may be the model's own, so it only narrows.
-    Arc::make_mut(&mut changed.policy.0).audience.0.retain(|tenant| offered.0.contains(tenant));
+    Arc::make_mut(&mut changed.policy).audience.0.retain(|tenant| offered.0.contains(tenant));
     (before == Some(own) && changed.policy.audience.is_private()).then_some(changed)
 }

@@ -52,9 +52,9 @@ fn copy(names: &ModelNames, name: &ModelName, next: &Catalog) -> Option<Model> {
         model.price = None;
     }
     let all = store(&mut model, None)?;
-    let policy = Arc::make_mut(&mut model.policy.0);
+    let policy = Arc::make_mut(&mut model.policy);
     policy.registry.flat_price = false;
-    policy.registry.catalogue.0.short_names = false;
+    policy.registry.catalogue.short_names = false;
     policy.verification.sample_model = None;
     let mut facts = StoredFacts {
         selector: FactSource::of(&model, next).selector,

@@ -33,7 +33,7 @@ fn follow(model: &mut Model, old: &Model, new: &Model) {
     if model.dialect == new.dialect {
         follow_fields!(model, old, new; request, profile);
     }
-    let policy = Arc::make_mut(&mut model.policy.0);
+    let policy = Arc::make_mut(&mut model.policy);
     follow_fields!(policy, old.policy, new.policy; continuation, shadow, queue, lifecycle, inference, default_parameters);
 }
 
@@ -63,7 +63,7 @@ pub(super) fn complete(
                 && !is_offered
                 && below.policy.audience != of.policy.audience
             {
-                Arc::make_mut(&mut model.policy.0).audience.clone_from(&below.policy.audience);
+                Arc::make_mut(&mut model.policy).audience.clone_from(&below.policy.audience);
             }
             let follows_wildcard =
                 Feature::BindingPolicies.exists_at(level) && of.policy.lifecycle != Lifecycle::default();
@@ -98,12 +98,12 @@ fn inherit(model: &mut Model, mut below: Model, keeps_status: bool) {
         schema: Arc::default(),
         serving: Arc::default(),
         request: Box::default(),
-        profile: base::Since::default(),
-        policy: base::Since::default(),
+        profile: Default::default(),
+        policy: Default::default(),
         ..model.clone()
     };
     if keeps_status {
-        Arc::make_mut(&mut below.policy.0).lifecycle = unset.policy.lifecycle;
+        Arc::make_mut(&mut below.policy).lifecycle = unset.policy.lifecycle;
     }
     follow(model, &unset, &below);
     let is_filled = |field| model.stored_facts().is_some_and(|stored| stored.fills(field));

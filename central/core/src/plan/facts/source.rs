@@ -37,7 +37,7 @@ impl FactSource {
     pub(super) fn of(model: &Model, catalog: &Catalog) -> Self {
         let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
         let stated = model.policy.registry.catalogue.entry.as_deref();
-        let stated = stated.or_else(|| provider?.policy.catalogue.0.as_deref());
+        let stated = stated.or_else(|| provider?.policy.catalogue.as_deref());
         let urls =
             provider.map(|of| &of.base_url).into_iter().chain(model.replicas.iter().map(|one| &one.url));
         let hosts: Vec<_> = urls.map(|url| host(url)).collect();

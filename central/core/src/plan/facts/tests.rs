@@ -331,7 +331,7 @@ fn a_stored_a_free_or_an_unlisted_price_takes_no_rates_from_the_catalogue() {
     assert_eq!(price("catalogue: none, price: {input: 7, output: 7}"), flat);
     assert_eq!(price("price: {input: 0, output: 0}"), Price::flat(Rates::default()));
     let forced = price("request: {set: {service_tier: flex}}, price: {input: 7, output: 7}");
-    assert_eq!(forced.versions[0].service_tiers.0, []);
+    assert_eq!(forced.versions[0].service_tiers, []);
 }
 
 #[test]
@@ -492,7 +492,7 @@ fn a_model_that_was_stored_as_public_stays_so_until_level_5() {
     let text = format!("{VIP}models: [{PRIVATE}, {{name: vip/gpt-5, provider: p}}]");
     let mut catalog = Catalog::clone(&plan(&Catalog::default(), &text.replace(", tenants: [a]", ""), 4).next);
     let wildcard = catalog.models.get_mut("vip/*").unwrap();
-    Arc::make_mut(&mut wildcard.policy.0).audience.0.insert("a".parse().unwrap());
+    Arc::make_mut(&mut wildcard.policy).audience.0.insert("a".parse().unwrap());
     assert_eq!([4, 5].map(|level| audience(&plan(&catalog, &text, level).next, "vip/gpt-5")), ["", "a"]);
     assert_eq!(audience(&plan(&catalog, VIP, 5).next, "vip/gpt-5"), "");
 }

@@ -20,7 +20,7 @@ pub(super) fn complete(model: &mut Model, old: Option<&Model>, next: &Catalog, n
     };
     // The price of a model whose tier the operator sets is already that of this tier.
     if TIER_FIELDS.iter().any(sets) {
-        listed.versions.iter_mut().for_each(|version| version.service_tiers.0.clear());
+        listed.versions.iter_mut().for_each(|version| version.service_tiers.clear());
     }
     model.price =
         model.price.as_ref().map(|own| own.completed(&listed, old.and_then(|old| old.price.as_ref())));

@@ -1,6 +1,6 @@
 //! Names the action and the target of each command for its audit record.
 
-use base::{Name, NanoUsd, Only, TenantName};
+use base::{Name, NanoUsd, TenantName};
 use wire::catalog::ObjectId;
 use wire::regions::OrderKind;
 
@@ -46,11 +46,11 @@ impl ReplicatedState {
     pub(super) fn audit_subject(&self, command: &Command, is_requested: bool) -> AuditSubject {
         let subject = |action, is_change| AuditSubject { action, is_change, ..AuditSubject::default() };
         match command {
-            Command::ChangeCatalog(change) | Command::Staged(Only(StagedChange::Commit { change, .. })) => {
+            Command::ChangeCatalog(change) | Command::Staged(StagedChange::Commit { change, .. }) => {
                 catalog_subject(change)
             }
             Command::ChangeKeys(_) => subject("keys.change", false),
-            Command::Impose(Only(named)) => AuditSubject {
+            Command::Impose(named) => AuditSubject {
                 tenant: self.catalog.object(&named.0).and_then(|one| tenant_of(&self.catalog, &one).cloned()),
                 note: named.1.iter().map(String::as_str).collect::<Vec<_>>().join(", "),
                 ..AuditSubject::new("config.impose", &named.0, true)
@@ -62,14 +62,14 @@ impl ReplicatedState {
             Command::Rollback { to, .. } => {
                 AuditSubject::new("config.rollback", format!("epoch {to}"), false)
             }
-            Command::Revert(Only(revert)) => {
+            Command::Revert(revert) => {
                 AuditSubject::new("config.rollback", format!("objects of epoch {}", revert.0), false)
             }
-            Command::RenameRegion(Only(rename)) => self.rename_subject(&rename.0),
+            Command::RenameRegion(rename) => self.rename_subject(&rename.0),
             Command::ShareLimits(is_shared) => AuditSubject::new(
                 "limits.default",
-                if is_shared.0 { "shared" } else { "edge" },
-                is_shared.0 != self.identities.shares_limits.0,
+                if *is_shared { "shared" } else { "edge" },
+                *is_shared != self.identities.shares_limits,
             ),
             Command::RaiseLevel { to } => AuditSubject::new("level.raise", to, *to > self.level()),
             Command::SetMembers(members) => {
@@ -99,18 +99,18 @@ impl ReplicatedState {
             },
             Command::ServerRegistration(registration) => registration_subject(registration),
             Command::Verified(run) => AuditSubject::new("model.verify", &run.model, is_requested),
-            Command::Erase(Only(Erasure::Tenant(name))) => AuditSubject::new("tenant.erase", name, true),
+            Command::Erase(Erasure::Tenant(name)) => AuditSubject::new("tenant.erase", name, true),
             // The deletion has its own record.
-            Command::Erase(Only(Erasure::Deletion(_))) => subject("tenant.erase", false),
+            Command::Erase(Erasure::Deletion(_)) => subject("tenant.erase", false),
             Command::PurgeCache(purge) => AuditSubject::new("cache.purge", &purge.scope, false),
             Command::ApproveTools(change) => AuditSubject::new("mcp.approvals", &change.server, false),
             Command::FeedRead(_) => subject("provider.status", false),
-            Command::Rollout(rollout) => match &*rollout.0 {
+            Command::Rollout(rollout) => match &**rollout {
                 RolloutCommand::Start { spec, .. } => AuditSubject::new("rollout.start", &spec.name, false),
                 RolloutCommand::Change(change) => self.rollout_subject(change),
                 RolloutCommand::Report { .. } => subject("rollout.change", false),
             },
-            Command::Audit(audit) => match &*audit.0 {
+            Command::Audit(audit) => match &**audit {
                 AuditCommand::SetKey { key, .. } => AuditSubject::new("audit.key", &key.public, true),
                 AuditCommand::Trim(before) => AuditSubject {
                     note: "the log reached its size limit".to_owned(),
@@ -122,7 +122,7 @@ impl ReplicatedState {
                 },
                 AuditCommand::Record(_) | AuditCommand::Expire(_) => subject("audit", false),
             },
-            Command::UsageStore(command) if *command.0 == crate::usage_store::UsageStoreCommand::Cancel => {
+            Command::UsageStore(command) if **command == crate::usage_store::UsageStoreCommand::Cancel => {
                 subject("usage.cancel_migration", is_requested)
             }
             Command::UsageStore(_) => subject("usage.migrate", is_requested),
@@ -146,7 +146,7 @@ impl ReplicatedState {
             RemovalCommand::Finish(target) => {
                 AuditSubject::new("removal.finish", target, pending.contains_key(target))
             }
-            RemovalCommand::SetMove(Only((target, objects))) => {
+            RemovalCommand::SetMove((target, objects)) => {
                 AuditSubject::new("removal.force", target, objects.is_some() && pending.contains_key(target))
             }
             RemovalCommand::Recover(_) => AuditSubject::new("mesh.recover", "", true),
@@ -172,8 +172,8 @@ impl ReplicatedState {
                 AuditSubject::new("credit.write_off", edge, is_new)
             }
             DecisionKind::Lost { edge, refund: true, .. } => AuditSubject::new("credit.refund", edge, is_new),
-            DecisionKind::Reserve(Only((edge, _))) => AuditSubject::new("credit.reserve", edge, is_new),
-            DecisionKind::Reprice(Only(done)) => {
+            DecisionKind::Reserve((edge, _)) => AuditSubject::new("credit.reserve", edge, is_new),
+            DecisionKind::Reprice(done) => {
                 let [since, until] = [done.terms.since, done.terms.until].map(base::WallMs::as_millis);
                 let target = format!("model {} from {since} until {until} {:+}", done.model, done.amount);
                 AuditSubject::new("credit.reprice", target, is_new)
@@ -261,7 +261,7 @@ fn event_subject(command: &EventCommand) -> AuditSubject {
         },
         EventCommand::SetCurrency(None) => AuditSubject::new("currency.clear", "", true),
         EventCommand::AcceptGaps(upto) => AuditSubject {
-            note: format!("up to log entry {}", upto.0),
+            note: format!("up to log entry {}", upto),
             ..AuditSubject::new("usage.accept_gaps", "", true)
         },
         EventCommand::KafkaExported(_) | EventCommand::Observe(_) | EventCommand::Progress { .. } => {
@@ -278,7 +278,7 @@ fn credential_diff(of: &CredentialId) -> ObjectDiff {
 /// The caller compares the identities to find out whether the command changed them.
 fn identity_subject(command: &IdentityCommand) -> AuditSubject {
     let (action, target) = match command {
-        IdentityCommand::Source(Only(command)) => {
+        IdentityCommand::Source(command) => {
             let SourceCommand::Transfer { from, credentials, .. } = &**command else {
                 return AuditSubject::new("operator.admit", "", false);
             };
@@ -288,24 +288,24 @@ fn identity_subject(command: &IdentityCommand) -> AuditSubject {
         IdentityCommand::SetIssuer(Some(_)) => ("ca.delegate", String::new()),
         IdentityCommand::SetIssuer(None) => ("ca.withdraw", String::new()),
         IdentityCommand::CreateToken(hash, terms) => {
-            let kind = if *terms.is_for_machines { " machine" } else { "" };
+            let kind = if terms.is_for_machines { " machine" } else { "" };
             ("join_token.create", format!("{} for {}{kind} in {}", token_id(hash), terms.role, terms.region))
         }
         IdentityCommand::RevokeToken(hash) => ("join_token.revoke", token_id(hash)),
         IdentityCommand::Join { token, name, .. } => {
             ("node.join", format!("{name} with {}", token_id(token)))
         }
-        IdentityCommand::JoinMachine(Only(join)) => {
+        IdentityCommand::JoinMachine(join) => {
             ("node.join", format!("machine at {} with {}", join.host.0, token_id(&join.token)))
         }
         IdentityCommand::Revoke { role, name } => ("node.revoke", format!("{role} {name}")),
         IdentityCommand::Deregister { edge: name, .. } | IdentityCommand::Release(name) => {
             ("node.remove", name.to_string())
         }
-        IdentityCommand::SetAdminAddress(Only((name, address))) => {
+        IdentityCommand::SetAdminAddress((name, address)) => {
             ("node.address", format!("admin API of {name} at {}", address.as_deref().unwrap_or("loopback")))
         }
-        IdentityCommand::Expire(Only((name, _registered))) => ("node.expire", name.to_string()),
+        IdentityCommand::Expire((name, _registered)) => ("node.expire", name.to_string()),
         IdentityCommand::SetHost(name, (host, port)) => ("node.address", format!("{name} at {host}:{port}")),
     };
     AuditSubject::new(action, target, false)

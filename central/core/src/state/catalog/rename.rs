@@ -17,7 +17,7 @@ impl ReplicatedState {
     /// The present name for each former name of a region. A former name ends when an edge registers with it.
     #[must_use]
     pub const fn renamed_regions(&self) -> &BTreeMap<RegionName, RegionName> {
-        &self.renamed_regions.0
+        &self.renamed_regions
     }
 
     /// Also rewrites the retained epochs, so that no rollback restores the old name.
@@ -40,7 +40,7 @@ impl ReplicatedState {
         if !faults.is_empty() {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
-        let former = &mut self.renamed_regions.0;
+        let former = &mut self.renamed_regions;
         former.remove(to);
         former.values_mut().for_each(|name| rename.rewrite_name(name));
         former.insert(from.clone(), to.clone());

@@ -55,7 +55,7 @@ pub(super) fn assign<'a>(receipts: &mut [Receipt], budget: impl Fn(BudgetId) -> 
 
 fn enclosing_scope(scope: &BudgetScope) -> EnclosingScope {
     match scope.clone() {
-        BudgetScope::Key(key) | BudgetScope::KeyModel(base::Only((key, _))) => EnclosingScope::Key(key),
+        BudgetScope::Key(key) | BudgetScope::KeyModel((key, _)) => EnclosingScope::Key(key),
         BudgetScope::App(tenant, app) | BudgetScope::EachUser(tenant, Some(app)) => {
             EnclosingScope::App(tenant, app)
         }

@@ -49,7 +49,7 @@ fn the_encoding_of_sessions_and_admin_tokens_does_not_change() {
             issuer: name("sso"),
             subject: "ann".into(),
             groups: vec!["ops".into()],
-            profile: Since(None),
+            profile: None,
         },
     };
     let add = |principal, scope, is_link| {
@@ -76,8 +76,8 @@ fn the_encoding_of_sessions_and_admin_tokens_does_not_change() {
         AdminTokenCommand::Revoke(one),
         AdminTokenCommand::Used(one),
     ];
-    let mut commands = Vec::from(sessions.map(|command| Command::Console(Only(command))));
-    commands.extend(tokens.map(|command| Command::AdminToken(Only(command))));
+    let mut commands = Vec::from(sessions.map(|command| Command::Console(command)));
+    commands.extend(tokens.map(|command| Command::AdminToken(command)));
     assert_golden(include_str!("../../golden/sessions.hex"), &commands);
 }
 
@@ -109,7 +109,7 @@ fn the_encoding_of_webhook_events_and_exports_does_not_change() {
         }),
         EventCommand::Progress { endpoint: name("ops"), next: 4, failure: Some("why".into()) },
     ];
-    let commands = Vec::from(commands.map(|command| Command::Events(Only(Box::new(command)))));
+    let commands = Vec::from(commands.map(|command| Command::Events(Box::new(command))));
     assert_golden(include_str!("../../golden/events.hex"), &commands);
 }
 
@@ -123,8 +123,8 @@ fn the_encoding_of_retained_epochs_does_not_change() {
         note: "why".into(),
         forward: Arc::default(),
         back: vec![Change::Remove(ObjectId::Tenant(acme()))],
-        kind: Since(kind),
-        replaced_urls: Since::default(),
+        kind: kind,
+        replaced_urls: Default::default(),
     });
     assert_golden(include_str!("../../golden/epochs.hex"), &Vec::from(records));
 }
@@ -132,11 +132,10 @@ fn the_encoding_of_retained_epochs_does_not_change() {
 #[test]
 fn the_encoding_of_purges_and_tool_approvals_does_not_change() {
     let scopes = [PurgeScope::All, PurgeScope::Route("r".parse().unwrap()), PurgeScope::Tenant(acme())];
-    let mut commands = Vec::from(
-        scopes.map(|scope| Command::PurgeCache(Only(Box::new(CachePurge { scope, by: "op".into() })))),
-    );
+    let mut commands =
+        Vec::from(scopes.map(|scope| Command::PurgeCache(Box::new(CachePurge { scope, by: "op".into() }))));
     let tools = [("a".to_owned(), Some([7; 32])), ("b".to_owned(), None)].into();
     let change = ApprovalChange { server: "s".parse().unwrap(), tools, by: "op".into() };
-    commands.push(Command::ApproveTools(Only(Box::new(change))));
+    commands.push(Command::ApproveTools(Box::new(change)));
     assert_golden(include_str!("../../golden/purges-and-approvals.hex"), &commands);
 }

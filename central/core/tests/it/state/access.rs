@@ -30,7 +30,7 @@ fn put_key(secret: u8, tenant: &str) -> Change {
 }
 
 fn put_binding(tenant: Option<&str>, groups: &[&str]) -> Change {
-    Change::Put(CatalogObject::RoleBinding(Only(RoleBinding {
+    Change::Put(CatalogObject::RoleBinding(RoleBinding {
         name: "admins".parse().unwrap(),
         role: AdminRole::Admin,
         tenant: tenant.map(|name| name.parse().unwrap()),
@@ -39,15 +39,12 @@ fn put_binding(tenant: Option<&str>, groups: &[&str]) -> Change {
         subjects: Vec::new(),
         certificates: Vec::new(),
         tokens: Vec::new(),
-        claims: base::Since::default(),
-    })))
+        claims: Default::default(),
+    }))
 }
 
 fn put_issuer() -> Change {
-    Change::Put(CatalogObject::Issuer(Only(Issuer::new(
-        "idp".parse().unwrap(),
-        "https://idp.example".to_owned(),
-    ))))
+    Change::Put(CatalogObject::Issuer(Issuer::new("idp".parse().unwrap(), "https://idp.example".to_owned())))
 }
 
 #[test]
@@ -55,7 +52,7 @@ fn a_rollback_keeps_revoked_client_certificates() {
     let trusting = |revoked: &[&str]| {
         let CatalogObject::Tenant(mut acme) = tenant("acme") else { panic!() };
         let revoked = revoked.iter().map(|serial| (*serial).to_owned()).collect();
-        Arc::make_mut(&mut acme.policy.0).certificates =
+        Arc::make_mut(&mut acme.policy).certificates =
             Some(CertificateTrust { authorities: vec![vec![1]], revoked });
         vec![Change::Put(CatalogObject::Tenant(acme))]
     };
@@ -105,9 +102,9 @@ fn a_key_whose_name_passed_to_another_tenant_comes_back_revoked() {
         tenant: owner,
         name,
         limits: Limits::default(),
-        policy: base::Since::default(),
-        generation: base::Since(0),
-        personal_keys: base::Since(None),
+        policy: Default::default(),
+        generation: 0,
+        personal_keys: None,
     };
     log.change(vec![Change::Put(tenant("beta")), Change::Put(CatalogObject::App(app)), put_key(8, "beta")]);
     roll_back(&mut log, 1);

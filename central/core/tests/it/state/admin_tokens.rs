@@ -16,15 +16,15 @@ fn a_token_ends_with_its_lifetime_and_with_its_creators_certificate() {
     let creator = Principal::Certificate("ann".parse().unwrap());
     let identity = TokenIdentity { name: "ci".parse().unwrap(), grant: None, creator };
     let token = AdminToken { identity, created: at(0), expires: at(9_000), revoked: None, last_used: None };
-    let create = Command::AdminToken(Only(AdminTokenCommand::Create(hash, Box::new(token))));
-    let commands = [create.clone(), create, Command::AdminToken(Only(AdminTokenCommand::Used(hash)))];
+    let create = Command::AdminToken(AdminTokenCommand::Create(hash, Box::new(token)));
+    let commands = [create.clone(), create, Command::AdminToken(AdminTokenCommand::Used(hash))];
     assert_eq!(commands.map(|command| log.apply(command).records.len()), [1, 0, 0]);
 
     let refusal = |log: &Log, ms| log.state.usable_admin_token(&hash, at(ms)).err().unwrap_or_default();
     assert_eq!([refusal(&log, 8_999), refusal(&log, 9_000)], ["", "token ci has expired"]);
-    log.apply(Command::Identity(Only(IdentityCommand::Revoke {
+    log.apply(Command::Identity(IdentityCommand::Revoke {
         role: Role::Operator,
         name: "ann".parse().unwrap(),
-    })));
+    }));
     assert_eq!(refusal(&log, 8_999), "token ci has a creator who is revoked or denied");
 }

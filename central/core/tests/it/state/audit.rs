@@ -13,7 +13,7 @@ pub(super) fn by_ana(id: u64, command: Command) -> Command {
     let actor =
         AuditActor::new("ana", "certificate", ["admin".to_owned()].into_iter(), ([10, 0, 0, 1], 9).into());
     let context = AuditContext { id, actor, request: "POST /v1/apply".to_owned() };
-    Command::Attributed(base::Only(Box::new(AttributedCommand { context, command })))
+    Command::Attributed(Box::new(AttributedCommand { context, command }))
 }
 
 fn records(outcome: &ApplyOutcome) -> Vec<AuditRecord> {

@@ -77,7 +77,7 @@ fn a_repricing_that_missed_another_is_refused_and_a_repeated_decision_counts_onc
     let mut books = Books::new();
     books.call(10, 0);
     let [first, second] = [7, 8].map(|rate| books.repricing(rate, 0, 1_000));
-    let kind = DecisionKind::Reprice(Only(Box::new(first)));
+    let kind = DecisionKind::Reprice(Box::new(first));
     for _attempt in 0..2 {
         assert!(matches!(books.decide("same", "discount", kind.clone()), CommandReply::Decided(_)));
     }
@@ -110,13 +110,13 @@ fn an_edges_report_does_not_cancel_the_spending_of_an_incarnation_that_closed_af
 fn corrections_with_one_reason_add_up_where_their_budgets_exclude_each_other() {
     let mut books = Books::new();
     let acme = || "acme".parse::<base::TenantName>().unwrap();
-    let department = |name: &str| BudgetScope::Tenants(Only(Some(("dept".to_owned(), name.to_owned()))));
+    let department = |name: &str| BudgetScope::Tenants(Some(("dept".to_owned(), name.to_owned())));
     let scopes = [
         (BudgetScope::Scenario(acme(), "a".parse().unwrap()), 1),
         (BudgetScope::Scenario(acme(), "b".parse().unwrap()), 2),
         (department("x"), 4),
         (department("y"), 8),
-        (BudgetScope::Tenants(Only(None)), 31),
+        (BudgetScope::Tenants(None), 31),
     ];
     let before: i64 = books.state.corrections().rows().map(|row| row.amount).sum();
     for (number, (scope, amount)) in scopes.into_iter().enumerate() {
@@ -242,11 +242,7 @@ impl Books {
     }
 
     fn reprice(&mut self, repricing: Repricing) -> CommandReply {
-        self.decide(
-            &self.revision.to_string(),
-            "a wrong price",
-            DecisionKind::Reprice(Only(Box::new(repricing))),
-        )
+        self.decide(&self.revision.to_string(), "a wrong price", DecisionKind::Reprice(Box::new(repricing)))
     }
 
     /// Replaces the data of `replaced`. The edge reports what it did until `latest`, twice as after a broken session, or is declared lost.
@@ -261,7 +257,7 @@ impl Books {
             self.state.adopt_spending(at, &replaced.state);
         }
         let Some(latest) = latest else {
-            self.decide("lost", "gone", DecisionKind::Reserve(Only((edge(), None))));
+            self.decide("lost", "gone", DecisionKind::Reserve((edge(), None)));
             return assert!(self.state.ledger().edges_silent_at(at).is_empty());
         };
         assert_eq!(self.state.ledger().edges_silent_at(at), [edge()].into());
@@ -279,7 +275,7 @@ impl Books {
         let leases = RecoveryStep::Leases(BUDGETS.map(lease).into());
         let incarnations = RecoveryStep::Incarnations { last: Some(FIRST), open, peers: Vec::new() };
         for step in [incarnations, leases.clone(), leases, RecoveryStep::Reported] {
-            self.apply(Command::Recover(Only(RecoveryCommand { edge: edge(), era: self.state.era(), step })));
+            self.apply(Command::Recover(RecoveryCommand { edge: edge(), era: self.state.era(), step }));
         }
     }
 

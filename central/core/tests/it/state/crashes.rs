@@ -114,7 +114,7 @@ fn power_loss(log: &mut Log, ceilings: [u64; 4]) -> Vec<Receipt> {
 }
 
 fn refund(log: &mut Log, id: &str) -> Vec<u64> {
-    let kind = DecisionKind::RefundCrash(Only(IncarnationId { edge: edge(), incarnation: INCARNATION }));
+    let kind = DecisionKind::RefundCrash(IncarnationId { edge: edge(), incarnation: INCARNATION });
     let decision = Decision { id: id.into(), by: "ops".into(), reason: "our fault".into(), kind };
     let reply = log.apply(Command::Decide(decision)).reply;
     let decided = if let CommandReply::Decided(decided) = reply { Some(decided) } else { None };

@@ -38,7 +38,7 @@ fn a_later_tenant_has_its_own_id_budgets_and_history_and_none_of_the_tokens() {
 
 #[test]
 fn a_later_app_has_its_own_generation_from_level_3_and_a_rollback_restores_the_earlier() {
-    let of_app = |log: &Log| log.state.catalog().apps.values().next().unwrap().generation.0;
+    let of_app = |log: &Log| log.state.catalog().apps.values().next().unwrap().generation;
     for level in [2, 3] {
         let mut log = started(level);
         apply(&mut log, "tenants: [{name: other}, {name: acme}]");
@@ -107,7 +107,7 @@ fn a_deletion_ends_the_console_sessions_of_that_tenant_alone() {
             is_link: false,
             expires: NEVER,
         };
-        log.apply(Command::Console(Only(ConsoleCommand::Add(KeyHash([number; 32]), Box::new(session)))));
+        log.apply(Command::Console(ConsoleCommand::Add(KeyHash([number; 32]), Box::new(session))));
     }
     apply(&mut log, WITHOUT);
     let is_open = |number| log.state.console_credential(&KeyHash([number; 32]), WallMs::default()).is_some();
@@ -174,7 +174,7 @@ fn an_app_returns_with_its_key_unless_it_was_deleted() {
         let mut log = started(5);
         apply(&mut log, "tenants: [{name: other}, {name: acme}]");
         if is_deleted {
-            log.apply(Command::Erase(Only(Erasure::Deletion(log.state.epoch()))));
+            log.apply(Command::Erase(Erasure::Deletion(log.state.epoch())));
         }
         apply(&mut log, &WITH.replace("sk-0123", secret));
         assert_eq!(app_generation(&log) == 0, !is_deleted && secret == "sk-0123");
@@ -195,7 +195,7 @@ fn content_may_be_erased_only_after_the_grace_period_or_on_request() {
         let mut log = started(5);
         apply(&mut log, &next);
         assert_eq!(may_erase(&log, 0), [false, true], "{next}");
-        log.apply(Command::Erase(Only(erasure)));
+        log.apply(Command::Erase(erasure));
         assert_eq!(may_erase(&log, 0), [true, true], "{next}");
         apply(&mut log, WITH);
         assert_eq!(generation(&log) != 0, next == WITHOUT, "an erased tenant does not return");
@@ -212,7 +212,7 @@ fn a_restore_begins_every_grace_period_again() {
         restore(&mut log);
         log.apply(Command::RaiseLevel { to: 5 });
         assert_eq!(may_erase(&log, 0), [false, true], "level {level}: {backup}");
-        log.apply(Command::Erase(Only(Erasure::Tenant("acme".parse().unwrap()))));
+        log.apply(Command::Erase(Erasure::Tenant("acme".parse().unwrap())));
         assert_eq!(may_erase(&log, 0), [true, true], "level {level}: {backup}");
     }
 }
@@ -226,7 +226,7 @@ fn after_a_restore_a_tenant_that_the_backup_lacks_returns_and_a_deletion_erases_
     apply(&mut log, WITH);
     assert_eq!((generation(&log), app_generation(&log)), (0, 0));
     apply(&mut log, WITHOUT);
-    log.apply(Command::Erase(Only(Erasure::Deletion(log.state.epoch()))));
+    log.apply(Command::Erase(Erasure::Deletion(log.state.epoch())));
     assert_eq!(may_erase(&log, 0), [true, true]);
 }
 
@@ -248,8 +248,8 @@ fn started(level: u16) -> Log {
     if base::Feature::CredentialSources.exists_at(level) {
         let admit =
             central_core::access::sources::SourceCommand::Admit("ops".parse().unwrap(), WallMs::default());
-        let admit = central_core::identities::IdentityCommand::Source(Only(Box::new(admit)));
-        log.apply(Command::Identity(Only(admit)));
+        let admit = central_core::identities::IdentityCommand::Source(Box::new(admit));
+        log.apply(Command::Identity(admit));
     }
     apply(&mut log, WITH);
     for (number, name, tenant) in [(1, "own", Some("acme")), (2, "bound", None), (3, "other", Some("other"))]
@@ -263,10 +263,7 @@ fn started(level: u16) -> Log {
             revoked: None,
             last_used: None,
         };
-        log.apply(Command::AdminToken(Only(AdminTokenCommand::Create(
-            KeyHash([number; 32]),
-            Box::new(token),
-        ))));
+        log.apply(Command::AdminToken(AdminTokenCommand::Create(KeyHash([number; 32]), Box::new(token))));
     }
     assert_eq!(usable_tokens(&log), [true; 3]);
     log
@@ -302,7 +299,7 @@ fn generation(log: &Log) -> u64 {
 }
 
 fn app_generation(log: &Log) -> u64 {
-    log.state.catalog().apps.values().next().unwrap().generation.0
+    log.state.catalog().apps.values().next().unwrap().generation
 }
 
 /// Whether the content of a tenant `acme` may be erased an hour before the end of the grace period, and an hour after.

@@ -93,7 +93,7 @@ fn credit_that_an_edge_no_longer_knows_after_a_restore_is_not_spending() {
     let forgotten = RecoveryStep::Incarnations { last: None, open: Vec::new(), peers: Vec::new() };
     for step in [RecoveryStep::RaiseEra(Era(0)), forgotten] {
         let era = log.state.era();
-        log.apply(Command::Recover(Only(RecoveryCommand { edge: edge(), era, step })));
+        log.apply(Command::Recover(RecoveryCommand { edge: edge(), era, step }));
     }
     assert_eq!(balance(&log), [0, 100, 900]);
 }
@@ -122,7 +122,7 @@ fn funded() -> Log {
 }
 
 fn expiry(log: &Log) -> IdentityCommand {
-    IdentityCommand::Expire(Only((edge(), log.state.registry().edges[&edge()].registered)))
+    IdentityCommand::Expire((edge(), log.state.registry().edges[&edge()].registered))
 }
 
 fn expire(log: &mut Log) {

@@ -49,8 +49,8 @@ impl Log {
     /// Also checks that a rejected command changes nothing.
     pub(super) fn identity(&mut self, command: IdentityCommand) -> Result<(), IdentityRejection> {
         let before = (self.state.identities().clone(), self.state.registry().clone());
-        let CommandReply::Refused(CommandRejection::Identity(Only(why))) =
-            self.apply(Command::Identity(Only(command))).reply
+        let CommandReply::Refused(CommandRejection::Identity(why)) =
+            self.apply(Command::Identity(command)).reply
         else {
             return Ok(());
         };
@@ -91,7 +91,7 @@ fn a_deleted_edge_loses_its_certificate_and_leaves_its_name_to_a_later_one() {
         log.apply(Command::RaiseLevel { to: level });
         log.join(1, "e2", 1).unwrap();
         let first = log.issued("e2");
-        let release = Command::Identity(Only(IdentityCommand::Release(name("e2"))));
+        let release = Command::Identity(IdentityCommand::Release(name("e2")));
         log.apply(if is_requested { audit::by_ana(1, release) } else { release });
         assert_eq!(log.refuses(Role::Edge, "e2", first), level == 5 && is_requested);
         log.join(1, "e2", 2).unwrap();
@@ -107,7 +107,7 @@ fn a_deletion_is_forgotten_once_the_certificates_that_central_signed_have_expire
     log.token(2, terms(Role::Edge, "eu"));
     for (id, edge) in [(1, "signed"), (2, "reused")] {
         log.join(2, edge, 1).unwrap();
-        log.apply(audit::by_ana(id, Command::Identity(Only(IdentityCommand::Release(name(edge))))));
+        log.apply(audit::by_ana(id, Command::Identity(IdentityCommand::Release(name(edge)))));
     }
     for (seconds, expected) in [(55, [true, true]), (120, [false, true])] {
         log.revision += seconds;
@@ -126,8 +126,8 @@ fn a_member_that_leaves_is_revoked_unless_its_replacement_has_its_name() {
         log.apply(Command::RaiseLevel { to: level });
         let next = NodeAddr { name: name(successor), ..log.state.registry().members[&NodeId(1)].clone() };
         log.apply(Command::SetMembers([(NodeId(2), next)].into()));
-        for target in log.state.registry().removals.0.clone().into_keys() {
-            log.apply(Command::Removal(Only(Box::new(RemovalCommand::Finish(target)))));
+        for target in log.state.registry().removals.clone().into_keys() {
+            log.apply(Command::Removal(Box::new(RemovalCommand::Finish(target))));
         }
         assert_eq!(log.refuses(Role::Central, "c1", WallMs::default()), level == 5 && successor == "c2");
     }
@@ -228,7 +228,7 @@ fn a_deregistered_edge_and_its_successor_never_both_hold_the_name() {
     // The former holder's handshake came before the join, and its registration after it.
     let mut log = deregistered();
     log.join(1, "e1", 1).unwrap();
-    let revoked = CommandRejection::Identity(Only(IdentityRejection::Revoked(name("e1"))));
+    let revoked = CommandRejection::Identity(IdentityRejection::Revoked(name("e1")));
     assert_eq!(log.apply(restart(WallMs::default())).reply, CommandReply::Refused(revoked));
     assert_eq!(log.apply(restart(log.issued("e1"))).reply, CommandReply::Registered(Incarnation(2)));
 }

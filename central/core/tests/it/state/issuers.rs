@@ -42,7 +42,7 @@ fn issuer(log: &Log) -> &Issuer {
 
 fn fetch(log: &Log, signer: u8) -> Command {
     let keys = vec![TestSigner::new(signer).public_key()];
-    Command::KeySetFetched(Only(Box::new(KeySetFetch::new(issuer(log), keys))))
+    Command::KeySetFetched(Box::new(KeySetFetch::new(issuer(log), keys)))
 }
 
 #[test]

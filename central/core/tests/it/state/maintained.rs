@@ -25,13 +25,13 @@ fn roll_back(log: &mut Log, to: u64) {
 }
 
 fn purge(log: &mut Log, scope: PurgeScope) -> CommandReply {
-    log.apply(Command::PurgeCache(Only(Box::new(CachePurge { scope, by: "ops".into() })))).reply
+    log.apply(Command::PurgeCache(Box::new(CachePurge { scope, by: "ops".into() }))).reply
 }
 
 fn approve(log: &mut Log, tool: &str, digest: Option<u8>) -> CommandReply {
     let tools = [(tool.to_owned(), digest.map(|byte| [byte; 32]))].into();
     let change = ApprovalChange { server: "github".parse().unwrap(), tools, by: "ops".into() };
-    log.apply(Command::ApproveTools(Only(Box::new(change)))).reply
+    log.apply(Command::ApproveTools(Box::new(change))).reply
 }
 
 /// The generations of route `chat` and tenant `globex`.

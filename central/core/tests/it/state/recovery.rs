@@ -55,7 +55,7 @@ fn a_restore_ends_admin_tokens_and_an_edge_then_revokes_operators_once_within_a_
     let operator = |text: &str| Principal::Certificate(name(text));
     let identity = TokenIdentity { name: name("ci"), grant: None, creator: operator("ann") };
     let token = AdminToken { identity, created: at(0), expires: at(99_000), revoked: None, last_used: None };
-    log.apply(Command::AdminToken(Only(AdminTokenCommand::Create(hash, Box::new(token)))));
+    log.apply(Command::AdminToken(AdminTokenCommand::Create(hash, Box::new(token))));
     assert!(log.state.usable_admin_token(&hash, at(9_000)).is_ok());
     restore(&mut log);
     assert_eq!(log.state.usable_admin_token(&hash, at(9_000)).unwrap_err(), "token ci is revoked");
@@ -192,7 +192,7 @@ fn an_edge_that_knows_more_is_noticed_and_one_that_knows_less_is_not() {
     let stamp = log.state.catalog_stamp();
     let epoch = log.state.epoch();
     let lost = |have, last, acked| {
-        let progress = Since(Some(EdgeProgress { keys: 0, receipts: vec![(FIRST, acked)] }));
+        let progress = Some(EdgeProgress { keys: 0, receipts: vec![(FIRST, acked)] });
         log.state.lost_state(&name("e1"), &Hello { have: Some(have), last: Some(last), progress, ..hello() })
     };
     let at = |revision| Stamp { revision: Revision(revision), ..stamp };
@@ -209,11 +209,11 @@ fn an_edge_that_knows_more_is_noticed_and_one_that_knows_less_is_not() {
 fn an_era_begins_once_and_reuses_no_stamp_or_budget_id() {
     let mut log = backed_up();
     let raise = |edge| {
-        Command::Recover(Only(RecoveryCommand {
+        Command::Recover(RecoveryCommand {
             edge: name(edge),
             era: Era(0),
             step: RecoveryStep::RaiseEra(Era(50)),
-        }))
+        })
     };
     let next = Epoch(log.state.epoch().0 + 1);
     log.apply(Command::Batch(vec![
@@ -267,7 +267,7 @@ fn numbered_key(number: u8) -> Change {
 fn hello() -> Hello {
     let build = "test".into();
     let mesh = ([127, 0, 0, 1], 4_000).into();
-    Hello { level: 2, build, boot: 1, resume: None, last: None, mesh, have: None, progress: Since(None) }
+    Hello { level: 2, build, boot: 1, resume: None, last: None, mesh, have: None, progress: None }
 }
 
 fn register(log: &mut Log, edge: &str) -> CommandReply {
@@ -322,7 +322,7 @@ fn lease(leased: u64, spent: u64, receipted: u64, mesh_spent: u64) -> LeaseRecor
 }
 
 fn step(log: &mut Log, edge: &str, step: RecoveryStep) {
-    log.apply(Command::Recover(Only(RecoveryCommand { edge: name(edge), era: log.state.era(), step })));
+    log.apply(Command::Recover(RecoveryCommand { edge: name(edge), era: log.state.era(), step }));
 }
 
 /// Reports twice, as after a session that broke off.

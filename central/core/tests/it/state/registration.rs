@@ -46,8 +46,8 @@ impl Log {
 
     /// Whether the command made an epoch, or the code of its refusal.
     fn register(&mut self, command: RegistrationCommand) -> Result<bool, Code> {
-        match self.apply(Command::ServerRegistration(Only(Box::new(command)))).reply {
-            CommandReply::Refused(CommandRejection::Registration(Only(refusal))) => Err(refusal.code),
+        match self.apply(Command::ServerRegistration(Box::new(command))).reply {
+            CommandReply::Refused(CommandRejection::Registration(refusal)) => Err(refusal.code),
             reply => Ok(matches!(reply, CommandReply::Changed(_))),
         }
     }
@@ -156,8 +156,8 @@ fn registered_replicas_survive_apply_and_rollback_and_are_not_exported() {
 #[test]
 fn a_log_entry_makes_at_most_one_epoch() {
     let mut log = Log::with_tokens();
-    let [first, second] = [add(1, "a", "eu", 1), add(1, "b", "eu", 2)]
-        .map(|one| Command::ServerRegistration(Only(Box::new(one))));
+    let [first, second] =
+        [add(1, "a", "eu", 1), add(1, "b", "eu", 2)].map(|one| Command::ServerRegistration(Box::new(one)));
     let placed = Command::SetPlacedReplicas("eu".parse().unwrap(), Vec::new());
     let CommandReply::Batch(replies) = log.apply(Command::Batch(vec![first, second, placed])).reply else {
         panic!("no batch")

@@ -30,15 +30,14 @@ fn mesh(level: u16, member: &str) -> Log {
 /// Whether a certificate that was issued at `issued` is an admin once it is used.
 fn is_admin(log: &mut Log, operator: &str, issued: WallMs) -> bool {
     let admit = SourceCommand::Admit(name(operator), issued);
-    log.apply(Command::Identity(Only(IdentityCommand::Source(Only(Box::new(admit))))));
+    log.apply(Command::Identity(IdentityCommand::Source(Box::new(admit))));
     Grants::of(&log.state.certificate_holder(&name(operator)), log.state.catalog()).is_mesh_admin()
 }
 
 /// Whether central lets `source` issue a certificate of this name.
 fn issues(log: &mut Log, source: &str, operator: &str) -> bool {
     let issue = SourceCommand::Issue(name(operator), source.to_owned());
-    log.apply(Command::Identity(Only(IdentityCommand::Source(Only(Box::new(issue)))))).reply
-        == CommandReply::Done
+    log.apply(Command::Identity(IdentityCommand::Source(Box::new(issue)))).reply == CommandReply::Done
 }
 
 #[test]
@@ -76,9 +75,9 @@ fn an_upgrade_writes_down_each_implied_binding_once() {
     let identity = TokenIdentity { name: name("ci"), grant, creator: Principal::Certificate(name("ann")) };
     let token =
         AdminToken { identity, created: WallMs::default(), expires: LATER, revoked: None, last_used: None };
-    log.apply(Command::AdminToken(Only(AdminTokenCommand::Create(hash, Box::new(token)))));
+    log.apply(Command::AdminToken(AdminTokenCommand::Create(hash, Box::new(token))));
     log.apply(Command::RaiseLevel { to: 5 });
-    let binding = |operator: &str| ObjectId::RoleBinding(Only(name(&format!("certificate-{operator}"))));
+    let binding = |operator: &str| ObjectId::RoleBinding(name(&format!("certificate-{operator}")));
     assert_eq!(log.state.catalog().owner(&binding("ann")), Owner::Api);
     assert!(log.state.usable_admin_token(&hash, WallMs::default()).is_ok());
 

@@ -25,8 +25,7 @@ fn change_as(log: &mut Log, roles: &[&str], changes: Vec<Change>) {
     let actor = AuditActor::new("ana", "oidc", roles, ([10, 0, 0, 1], 9).into());
     let context = AuditContext { id: log.revision, actor, request: String::new() };
     let command = change(log.state.epoch(), changes);
-    let reply =
-        log.apply(Command::Attributed(base::Only(Box::new(AttributedCommand { context, command })))).reply;
+    let reply = log.apply(Command::Attributed(Box::new(AttributedCommand { context, command }))).reply;
     assert!(matches!(reply, CommandReply::Changed(_) | CommandReply::Unchanged(_)), "{reply:?}");
 }
 
@@ -42,9 +41,9 @@ fn put_app(number: u32, streams: u32) -> Vec<Change> {
         tenant,
         name,
         limits,
-        policy: base::Since::default(),
-        generation: base::Since(0),
-        personal_keys: base::Since(None),
+        policy: Default::default(),
+        generation: 0,
+        personal_keys: None,
     }))]
 }
 

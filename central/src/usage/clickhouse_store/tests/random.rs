@@ -33,7 +33,7 @@ pub(super) fn receipt(rng: &mut Rng) -> Receipt {
         at,
         kind: pick(rng, &[ReceiptKind::Call, ReceiptKind::Call, ReceiptKind::Shadow, ReceiptKind::Overhead]),
         tenant: pick(rng, &["acme", "acme-2", "zeta", "_mesh"]).parse().unwrap(),
-        tenant_generation: Since(rng.u64(..2) * 7),
+        tenant_generation: rng.u64(..2) * 7,
         model: pick(rng, &["small", "org/large", ""]).parse().ok(),
         provider: pick(rng, &["cloud", ""]).parse().ok(),
         user: pick(rng, &[None, Some(1), Some(2), Some(u64::MAX)]).map(UserHash),
@@ -46,16 +46,16 @@ pub(super) fn receipt(rng: &mut Rng) -> Receipt {
     };
     one.usage.cached_input = Tokens(rng.u64(..3));
     one.usage.output = Tokens(if rng.u8(..60) == 0 { u64::MAX >> 2 } else { rng.u64(..900) });
-    let routing = &mut one.routing.0;
+    let routing = &mut one.routing;
     routing.saved = (rng.u8(..5) == 0).then_some(NanoUsd(40));
-    routing.prompt_cache_saved = Since(rng.i64(-50..50));
+    routing.prompt_cache_saved = rng.i64(-50..50);
     routing.tool = pick(rng, &[None, None, Some("a\tb\n'c\\"), Some("read")]).map(str::to_owned);
-    routing.attributes.0.tags = TextSet::new((0..rng.u8(..4)).map(|_| pick(rng, &TAGS)).collect());
+    routing.attributes.tags = TextSet::new((0..rng.u8(..4)).map(|_| pick(rng, &TAGS)).collect());
     if rng.u8(..20) == 0 && !routing.attributes.tags.is_empty() {
         let merged = TextSet::from_lines(pick(rng, &["_more", "job:_more"]));
-        routing.all_tags = Since(std::mem::replace(&mut routing.attributes.0.tags, merged));
+        routing.all_tags = std::mem::replace(&mut routing.attributes.tags, merged);
     }
-    routing.attributes.0.labels = TextSet::from_lines(pick(rng, &["", "team=a", "cost=x'y\nteam=b=c"]));
+    routing.attributes.labels = TextSet::from_lines(pick(rng, &["", "team=a", "cost=x'y\nteam=b=c"]));
     one
 }
 

@@ -43,7 +43,7 @@ pub(super) fn has_more_callers(catalog: &Catalog, model: &Model, private: &Model
 pub(super) fn withhold_model_fields(candidate: &mut ModelCandidate) {
     let request = &mut candidate.model.request;
     request.remove.insert(ADAPTER_FIELD.to_owned());
-    let policy = &mut request.unpriced.0;
+    let policy = &mut request.unpriced;
     if policy.action == Some(UnpricedAction::Allow) {
         policy.action = Some(UnpricedAction::Drop);
         policy.allowed.extend(GUARDED_FIELDS.map(str::to_owned));

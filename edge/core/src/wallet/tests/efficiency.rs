@@ -170,8 +170,8 @@ impl World {
             mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
-            credit: base::Since::default(),
-            user_limits: base::Since::default(),
+            credit: Default::default(),
+            user_limits: Default::default(),
         };
         let mut ledger = Ledger::default();
         ledger.set_budget(&budget);

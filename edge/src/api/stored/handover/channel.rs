@@ -3,7 +3,6 @@
 use std::io;
 use std::time::Duration;
 
-use base::Only;
 use bytes::Bytes;
 use mesh::{FrameReceiver, FrameSender, MeshError};
 use wire::control::{NodeAddr, StreamPurpose};
@@ -30,7 +29,7 @@ impl<'a> Channel<'a> {
     pub(super) async fn open(edge: &'a Edge, to: &NodeAddr) -> io::Result<Self> {
         let opening = async {
             let connection = edge.responses.peers.connect(to).await?;
-            let (sender, receiver) = connection.open(StreamPurpose::Handover(Only(()))).await.ok()?;
+            let (sender, receiver) = connection.open(StreamPurpose::Handover(())).await.ok()?;
             let mut channel = Self { edge, sender, receiver };
             channel.wait_for(HandoverMessage::Accepted).await.ok()?;
             Some(channel)

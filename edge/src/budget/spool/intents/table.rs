@@ -20,7 +20,7 @@ pub(super) enum IntentRecord {
     AttemptEnded(RequestId),
     Spooled { number: u64, entry: SpoolEntry, next: u64 },
     Alive { at_ms: u64 },
-    Prepared(Only<5, Box<PreparedReceipt>>),
+    Prepared(#[serde(with = "Only::<5>")] Box<PreparedReceipt>),
 }
 
 /// A receipt that is owed if the stored object `key` has the id of its request. That may happen just before a crash.
@@ -48,7 +48,8 @@ pub(super) struct IntentTable {
     /// The latest time at which the process is known to have run.
     pub(super) alive_ms: u64,
     /// An entry lasts until its request has a receipt or is known to owe none, however many processes that takes.
-    pub(super) prepared: Since<5, BTreeMap<RequestId, PreparedReceipt>>,
+    #[serde(with = "Since::<5>")]
+    pub(super) prepared: BTreeMap<RequestId, PreparedReceipt>,
 }
 
 impl IntentTable {
@@ -62,7 +63,7 @@ impl IntentTable {
             unsynced: VecDeque::new(),
             in_flight: BTreeMap::new(),
             alive_ms: 0,
-            prepared: Since::default(),
+            prepared: Default::default(),
         }
     }
 
@@ -83,7 +84,7 @@ impl IntentTable {
                 }
             }
             IntentRecord::AttemptEnded(request) => self.end(request),
-            IntentRecord::Prepared(Only(prepared)) => {
+            IntentRecord::Prepared(prepared) => {
                 self.prepared.insert(prepared.receipt.request, *prepared);
             }
             IntentRecord::Spooled { number, entry, next } => {

@@ -47,7 +47,7 @@ pub(super) async fn apply(
         call.rewritten(&router.node, request, Arc::new(edit))
     };
     let mut variants = Vec::new();
-    for (target, own) in &*rule.target_parameters {
+    for (target, own) in &rule.target_parameters {
         let models = models_of(route, target);
         if !models.is_empty() {
             let mut values = rule.parameters.clone();

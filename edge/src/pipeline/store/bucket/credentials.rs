@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base::{Mono, Only};
+use base::Mono;
 use egress::{Credential, Egress};
 use runtime::{Host, Lock};
 use rusty_s3::Credentials;
@@ -26,7 +26,7 @@ pub(super) struct CredentialSource {
 impl CredentialSource {
     pub(super) fn new(config: &BucketConfig) -> Self {
         let scope = Sigv4 { region: config.location.0.region().to_owned(), service: "s3".to_owned() };
-        let identity = Credential::new(Auth::Identity(Only(CloudIdentity::Aws(scope))), "");
+        let identity = Credential::new(Auth::Identity(CloudIdentity::Aws(scope)), "");
         Self {
             file: config.credential_file.clone(),
             cached: Lock::default(),

@@ -123,7 +123,7 @@ impl InstancePermit {
             tenant: request.call.tenant.clone(),
             priority: request.call.priority,
             request: request.call.request,
-            batch_line: request.call.batch_line.0,
+            batch_line: request.call.batch_line,
             is_repeat: request.call.attempt > 1,
             was_refused: request.tried.refusals > 0,
             is_sent: false,

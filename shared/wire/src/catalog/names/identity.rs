@@ -82,11 +82,11 @@ impl ModelNames {
             if admitted.is_empty() {
                 is_usable = false;
             } else {
-                Arc::make_mut(&mut model.policy.0).audience.0 = admitted;
+                Arc::make_mut(&mut model.policy).audience.0 = admitted;
             }
         }
         if !is_usable {
-            Arc::make_mut(&mut model.policy.0).lifecycle.status = ModelStatus::Disabled;
+            Arc::make_mut(&mut model.policy).lifecycle.status = ModelStatus::Disabled;
         }
         model
     }

@@ -19,6 +19,6 @@ pub struct CallerPolicy {
     /// The MCP items that it may use. A tenant without a list may use none; an app or key without one inherits.
     pub mcp: Option<std::sync::Arc<super::mcp::McpAccess>>,
     /// A free-form name for people. Nothing refers to it.
-    #[serde(default)]
-    pub display_name: base::Since<3, Option<String>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub display_name: Option<String>,
 }

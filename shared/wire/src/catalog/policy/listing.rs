@@ -69,8 +69,8 @@ pub struct StoredFacts {
     /// A wildcard's entries by upstream name. Another model has one entry, under [`ANY_NAME`].
     pub models: BTreeMap<String, ModelFacts>,
     /// The names and families that a wildcard served before another object could. They stay with it.
-    #[serde(default)]
-    pub kept: Since<4, BTreeSet<String>>,
+    #[serde(default, with = "Since::<4>")]
+    pub kept: BTreeSet<String>,
 }
 
 impl StoredFacts {

@@ -21,11 +21,11 @@ pub struct McpServer {
     /// Seconds between two fetches of the server's lists.
     pub refresh_s: u32,
     /// The facts about a caller that the server gets.
-    #[serde(default)]
-    pub forward: Since<3, Option<McpForwarding>>,
+    #[serde(default, with = "Since::<3>")]
+    pub forward: Option<McpForwarding>,
     /// Whether clients are offered the stateless revision even if the server lacks it.
-    #[serde(default)]
-    pub keep_stateless: Since<3, bool>,
+    #[serde(default, with = "Since::<3>")]
+    pub keep_stateless: bool,
 }
 
 impl Default for McpServer {
@@ -37,8 +37,8 @@ impl Default for McpServer {
             approved: BTreeMap::new(),
             api_approved: BTreeMap::new(),
             refresh_s: 30,
-            forward: Since(None),
-            keep_stateless: Since(false),
+            forward: None,
+            keep_stateless: false,
         }
     }
 }

@@ -30,16 +30,17 @@ pub struct ModelPolicy {
     /// The settings of an MCP server; `None` for the defaults.
     pub mcp: Option<std::sync::Arc<super::mcp::McpServer>>,
     /// Parameters of the requests that lack them, with their values as JSON.
-    #[serde(default)]
-    pub default_parameters: base::Since<3, std::collections::BTreeMap<String, String>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub default_parameters: std::collections::BTreeMap<String, String>,
     /// Set if the model is a passthrough route.
-    pub passthrough: base::Since<3, Option<std::sync::Arc<super::passthrough::PassthroughRoute>>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub passthrough: Option<std::sync::Arc<super::passthrough::PassthroughRoute>>,
 }
 
 impl ModelPolicy {
     /// Whether the model is neither an MCP server nor a passthrough route.
     #[must_use]
     pub const fn is_inference(&self) -> bool {
-        self.mcp.is_none() && self.passthrough.0.is_none()
+        self.mcp.is_none() && self.passthrough.is_none()
     }
 }

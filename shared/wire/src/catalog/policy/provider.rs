@@ -8,11 +8,11 @@ pub struct ProviderPolicy {
     /// The status feed that central polls.
     pub status_feed: Option<StatusFeed>,
     /// The service of the model catalogue that has its models.
-    #[serde(default)]
-    pub catalogue: base::Since<3, Option<String>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub catalogue: Option<String>,
     /// Whether the lines of batches use its `flex` tier, unless their batch chooses a tier.
-    #[serde(default)]
-    pub flex_batches: base::Since<4, bool>,
+    #[serde(default, with = "base::Since::<4>")]
+    pub flex_batches: bool,
 }
 
 impl ProviderPolicy {

@@ -128,7 +128,7 @@ impl Catalog {
                 continue;
             }
             let running = current.models.get(&name);
-            if let Some(policy) = &mut Arc::make_mut(&mut model.policy.0).registration {
+            if let Some(policy) = &mut Arc::make_mut(&mut model.policy).registration {
                 let before = running.and_then(|running| running.policy.registration.as_ref());
                 policy.tokens = before.map(|before| before.tokens.clone()).unwrap_or_default();
             }

@@ -22,8 +22,8 @@ pub struct RegistryEntry {
     /// Of a wildcard model: the operator's statement that its price applies to every name that it matches.
     pub flat_price: bool,
     /// The model's use of the model catalogue.
-    #[serde(default)]
-    pub catalogue: base::Since<3, super::listing::CatalogueUse>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub catalogue: super::listing::CatalogueUse,
 }
 
 /// A quantity that a price charges for.
@@ -61,15 +61,15 @@ impl BillingUnit {
                     Some(rates.output),
                     rates.cached_input,
                     rates.cache_write,
-                    rates.cache_write_1h.0,
+                    rates.cache_write_1h,
                     rates.audio_input,
                     rates.audio_output,
                     rates.reasoning,
-                    rates.image_output.0,
+                    rates.image_output,
                 ];
                 kinds
                     .into_iter()
-                    .chain(rates.media.0.named().map(|(_name, rate)| rate))
+                    .chain(rates.media.named().map(|(_name, rate)| rate))
                     .flatten()
                     .any(|rate| rate.0 > 0)
             }

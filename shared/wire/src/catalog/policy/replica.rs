@@ -26,11 +26,11 @@ pub struct ReplicaPolicy {
     /// Present if the server registered itself.
     pub registration: Option<ReplicaRegistration>,
     /// Set if each of these records of the URL's host is a replica.
-    #[serde(default)]
-    pub discover: base::Since<3, Option<super::discovery::DnsRecords>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub discover: Option<super::discovery::DnsRecords>,
     /// The nodes that count together towards its limits; `None` is the mesh's default.
-    #[serde(default)]
-    pub limit_scope: base::Since<3, Option<crate::limits::LimitScope>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub limit_scope: Option<crate::limits::LimitScope>,
 }
 
 impl Default for ReplicaPolicy {
@@ -90,6 +90,6 @@ pub struct ExtraKeyLimits {
     /// Input and output tokens per 24 hours, with a burst of that many.
     pub tokens_per_day: Option<u64>,
     /// The nodes that count together towards its limits; `None` is the mesh's default.
-    #[serde(default)]
-    pub limit_scope: base::Since<3, Option<crate::limits::LimitScope>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub limit_scope: Option<crate::limits::LimitScope>,
 }

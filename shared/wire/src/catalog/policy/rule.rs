@@ -34,11 +34,11 @@ pub struct Rule {
     /// Rules for the calls that match this one, in order.
     pub rules: Vec<Self>,
     /// Overrides for single `targets`, which take precedence over `parameters`.
-    #[serde(default)]
-    pub target_parameters: Since<3, BTreeMap<ModelName, BTreeMap<String, String>>>,
+    #[serde(default, with = "Since::<3>")]
+    pub target_parameters: BTreeMap<ModelName, BTreeMap<String, String>>,
     /// The ways in which a matching call may reach other models than `targets`. Inherited only together with them.
-    #[serde(default)]
-    pub exceptions: Since<3, Vec<RuleException>>,
+    #[serde(default, with = "Since::<3>")]
+    pub exceptions: Vec<RuleException>,
 }
 
 /// A way in which a call may leave the targets of its rule.
@@ -94,8 +94,8 @@ impl Rule {
             max_cost: None,
             min_quality: None,
             rules: Vec::new(),
-            target_parameters: Since(BTreeMap::new()),
-            exceptions: Since(Vec::new()),
+            target_parameters: BTreeMap::new(),
+            exceptions: Vec::new(),
         }
     }
 

@@ -29,21 +29,21 @@ pub struct TenantPolicy {
     /// A part of its cache keys, which a purge raises. Central maintains it; files do not contain it.
     pub cache_generation: u64,
     /// See [`TenantId::generation`]. Central assigns it; files do not contain it.
-    #[serde(default)]
-    pub generation: base::Since<3, u64>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub generation: u64,
     /// The tools that providers may run for it. If `None`, its residency and MCP list decide.
-    #[serde(default)]
-    pub provider_tools: base::Since<3, Option<Vec<super::provider_tools::ProviderTool>>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub provider_tools: Option<Vec<super::provider_tools::ProviderTool>>,
     /// Whether nodes may keep its prompts, and results about them, in memory for later requests.
-    #[serde(default)]
-    pub retain_prompts: base::Since<3, Option<bool>>,
+    #[serde(default, with = "base::Since::<3>")]
+    pub retain_prompts: Option<bool>,
 }
 
 impl TenantPolicy {
     /// Whether edges may keep results about its prompts, such as token counts.
     #[must_use]
     pub fn retains_prompts(&self) -> bool {
-        self.retain_prompts.0 != Some(false)
+        self.retain_prompts != Some(false)
     }
 }
 
@@ -51,13 +51,13 @@ impl Tenant {
     /// Whether distant nodes may keep its requests for references. By default, a tenant that stores no responses refuses.
     #[must_use]
     pub fn retains_chunks(&self) -> bool {
-        self.policy.retain_prompts.0.unwrap_or(!self.storage.discards_responses)
+        self.policy.retain_prompts.unwrap_or(!self.storage.discards_responses)
     }
 
     /// The id that owns everything stored for the tenant.
     #[must_use]
     pub fn id(&self) -> TenantId {
-        TenantId { name: self.name.clone(), generation: self.policy.generation.0 }
+        TenantId { name: self.name.clone(), generation: self.policy.generation }
     }
 }
 
@@ -65,7 +65,7 @@ impl Catalog {
     /// The tenant with this id, and not another of its name.
     #[must_use]
     pub fn tenant(&self, id: &TenantId) -> Option<&Tenant> {
-        self.tenants.get(&id.name).filter(|tenant| tenant.policy.generation.0 == id.generation)
+        self.tenants.get(&id.name).filter(|tenant| tenant.policy.generation == id.generation)
     }
 
     /// Whether the tenant exists. The mesh, which pays for its own calls, always does.

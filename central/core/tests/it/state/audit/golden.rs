@@ -58,14 +58,14 @@ impl RecordedLog {
 
     /// Starts a rollout, lets the leader pause and abort it, and registers and removes a server.
     fn operate(&mut self) -> Vec<AuditRecord> {
-        let rollout = |command| Command::Rollout(Only(Box::new(command)));
+        let rollout = |command| Command::Rollout(Box::new(command));
         let mut found = self.request(rollout(RolloutCommand::Start { spec: spec(), by: "ana".into() }));
         for phase in [RolloutPhase::Paused, RolloutPhase::Paused, RolloutPhase::Aborted] {
             let record = self.log.state.rollouts().values().next().unwrap();
             let change = record.change_to(phase, "rollout", "too slow".into());
             found.extend(self.apply(rollout(RolloutCommand::Change(change))));
         }
-        let registration = |command| Command::ServerRegistration(Only(Box::new(command)));
+        let registration = |command| Command::ServerRegistration(Box::new(command));
         let model = || "m".parse().unwrap();
         found.extend(
             self.request(registration(RegistrationCommand::IssueToken { model: model(), token: token() })),
@@ -149,9 +149,9 @@ fn the_records_of_every_kind_of_object_keep_their_bytes() {
     recorded.request(Command::Rollback { base: recorded.log.state.epoch(), to: Epoch(1), by: "ana".into() });
     recorded.request(Command::Steer(SteerCommand::Auto(true)));
     let revoke = IdentityCommand::Revoke { role: Role::Edge, name: "e1".parse().unwrap() };
-    recorded.request(Command::Identity(Only(revoke)));
+    recorded.request(Command::Identity(revoke));
     recorded.change_members(&[(1, true, true)], &[(1, true, true), (2, false, false)]);
-    recorded.apply(Command::Audit(Only(Box::new(AuditCommand::Trim(1)))));
+    recorded.apply(Command::Audit(Box::new(AuditCommand::Trim(1))));
     let lines: Vec<_> = recorded.entries.iter().map(AuditEntry::line).collect();
     assert!(lines.iter().eq(EXPECTED.lines()), "the records are now:\n{}\n", lines.join("\n"));
 }
@@ -201,7 +201,7 @@ fn a_membership_entry_has_its_record_from_level_2_on() {
 #[test]
 fn an_early_expiry_has_one_record() {
     let mut log = at_level_2();
-    let trim = Command::Audit(Only(Box::new(AuditCommand::Trim(1))));
+    let trim = Command::Audit(Box::new(AuditCommand::Trim(1)));
     let [record] = &records(&log.apply(trim.clone()))[..] else { panic!() };
     assert_eq!((record.action.as_str(), log.state.audit().expired()), ("audit.trim", 1));
     assert_eq!(log.apply(trim).records, []);

@@ -78,7 +78,7 @@ fn invite(log: &mut Log, token: u8, role: Role) {
 fn join(log: &mut Log, token: u8, key: u8) -> Result<(Name, Option<NodeId>), IdentityRejection> {
     let join =
         MachineJoin { token: KeyHash([token; 32]), key: KeyHash([key; 32]), host: ("us".into(), 7400) };
-    log.identity(IdentityCommand::JoinMachine(Only(join.clone())))?;
+    log.identity(IdentityCommand::JoinMachine(join.clone()))?;
     let machine = log.state.check_machine_join(WallMs::default(), &join)?.unwrap();
     Ok((machine.name, machine.member))
 }

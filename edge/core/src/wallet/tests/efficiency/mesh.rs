@@ -46,7 +46,7 @@ fn an_edge_lost_with_its_disk_strands_only_its_own_credit() {
 #[test]
 fn without_standing_credit_idle_credit_is_back_within_two_seconds() {
     let mut world = mesh();
-    world.reconfigure(|budget| budget.credit.0.standing_ms = Some(0));
+    world.reconfigure(|budget| budget.credit.standing_ms = Some(0));
     world.load(5_000);
     let took = world.time_until(|world| world.ledger.check()[0].outstanding == Amount::ZERO);
     assert!(took <= 2_000, "{took} ms");

@@ -189,8 +189,8 @@ impl World {
             mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
-            credit: base::Since::default(),
-            user_limits: base::Since::default(),
+            credit: Default::default(),
+            user_limits: Default::default(),
         };
         self.ledger.set_budget(&budget);
         self.auditor.limit(id, budget.limit);
@@ -378,9 +378,9 @@ impl World {
             attempts: 1,
             usage: Usage::default(),
             estimated: false,
-            tenant_generation: base::Since(0),
-            requested_model: base::Since(None),
-            routing: base::Since::default(),
+            tenant_generation: 0,
+            requested_model: None,
+            routing: Default::default(),
             price_from: None,
             cost: NanoUsd(0),
             outcome: Outcome::Complete,
@@ -561,7 +561,7 @@ impl World {
         let kind = if self.decisions.is_multiple_of(2) {
             DecisionKind::Lost { edge, incarnation: None, refund: false }
         } else {
-            DecisionKind::Reserve(base::Only((edge, None)))
+            DecisionKind::Reserve((edge, None))
         };
         let id = self.decisions.to_string();
         let by = "ops".to_owned();

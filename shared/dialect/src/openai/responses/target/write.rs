@@ -28,7 +28,7 @@ pub(crate) fn write_call<'a>(
     for turn in &call.turns {
         let first = input.len();
         input.extend(items(turn.role, &turn.parts, marks));
-        if turn.role == ChatRole::Assistant && call.traits.message_phases.0 == Some(true) {
+        if turn.role == ChatRole::Assistant && call.traits.message_phases == Some(true) {
             add_phases(input.get_mut(first..).unwrap_or_default());
         }
     }
@@ -67,7 +67,7 @@ pub(crate) fn write_call<'a>(
 
 fn reasoning_settings(call: &ChatCall) -> Value {
     let is_on = call.thinking.is_some_and(|thinking| thinking != ReasoningConfig::Off);
-    let summary = (is_on && call.traits.reasoning_summary.0 == Some(true)).then_some("auto");
+    let summary = (is_on && call.traits.reasoning_summary == Some(true)).then_some("auto");
     object([("effort", json!(call.thinking.and_then(nearest_effort))), ("summary", json!(summary))])
 }
 
