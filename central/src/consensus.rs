@@ -280,19 +280,16 @@ impl Consensus {
     }
 
     /// The cluster clock, which stamps entries: the median of the members' wall clocks.
-    #[must_use]
     pub fn wall(&self) -> base::WallMs {
         self.shared.cluster_clock.lock().at(self.host().now(), self.host().wall())
     }
 
     /// Watches the last applied revision.
-    #[must_use]
     pub fn applied(&self) -> channel::Receiver<Revision> {
         self.shared.applied.clone()
     }
 
     /// Watches the state of the disk that holds the log.
-    #[must_use]
     pub fn storage(&self) -> channel::Receiver<StorageState> {
         self.shared.storage.clone()
     }

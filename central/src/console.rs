@@ -54,7 +54,6 @@ pub struct ConsoleConfig {
 
 impl ConsoleConfig {
     /// A console in cleartext. At an address other than loopback, it is served under every host name.
-    #[must_use]
     pub fn local(listen: SocketAddr) -> Self {
         let session = Duration::from_secs(DEFAULT_SESSION_S.into());
         Self {

@@ -113,13 +113,11 @@ pub enum CentralNodeError {
 
 impl CentralNodeError {
     /// Whether the node stopped because it is no longer a member.
-    #[must_use]
     pub fn is_removal(&self) -> bool {
         matches!(self, Self::Stopped(why) if why.starts_with("this node was removed"))
     }
 
     /// A hint for fixing the error, where the message does not make it obvious.
-    #[must_use]
     pub const fn hint(&self) -> Option<&'static str> {
         match self {
             Self::Log(
@@ -278,13 +276,11 @@ impl CentralNode {
     }
 
     /// The address of the console's listener, if there is one.
-    #[must_use]
     pub fn console_addr(&self) -> Option<SocketAddr> {
         self.console.as_ref().map(|console| console.site.bound)
     }
 
     /// The handle by which the process reports problems of its configuration to the console.
-    #[must_use]
     pub fn config_health(&self) -> ConfigHealth {
         self.config_health.clone()
     }
@@ -304,19 +300,16 @@ impl CentralNode {
     }
 
     /// Whether the node knows that these credentials are revoked.
-    #[must_use]
     pub fn has_revoked(&self, credentials: &NodeCredentials) -> bool {
         self.endpoint.directory().check_certificate(&credentials.certificate()).is_err()
     }
 
     /// The node's relay, for an edge in the same process.
-    #[must_use]
     pub fn relay(&self) -> InProcessRelay {
         InProcessRelay::new(self.relay.egress().clone(), self.stopper.subscribe())
     }
 
     /// The node's replicated log.
-    #[must_use]
     pub fn consensus(&self) -> Consensus {
         self.consensus.clone()
     }

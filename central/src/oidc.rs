@@ -44,7 +44,6 @@ impl OAuthError {
     }
 
     /// The issuer's verdict.
-    #[must_use]
     pub fn refusal(code: &str, description: Option<&str>) -> Self {
         let detail = description.map(|why| format!(" ({why})")).unwrap_or_default();
         let quoted: String = settings::redact(&format!("{code}{detail}")).chars().take(MAX_QUOTED).collect();
@@ -170,19 +169,16 @@ pub fn read_device_code(response: &Value) -> Result<(String, DeviceCode), OAuthE
 }
 
 /// The PKCE challenge of the method `S256` (RFC 7636).
-#[must_use]
 pub fn code_challenge(verifier: &str) -> String {
     BASE64URL_NOPAD.encode(&mesh::join::hash(verifier.as_bytes()).0)
 }
 
 /// A field of a response that is a string and not empty.
-#[must_use]
 pub fn text(response: &Value, field: &str) -> Option<String> {
     response.get(field)?.as_str().filter(|value| !value.is_empty()).map(str::to_owned)
 }
 
 /// A number of seconds, which some issuers send as a string.
-#[must_use]
 pub fn seconds(response: &Value, field: &str) -> Option<u64> {
     let value = response.get(field)?;
     value.as_u64().or_else(|| value.as_str()?.parse().ok())

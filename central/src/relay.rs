@@ -44,7 +44,6 @@ struct RelayInner {
 
 impl ProviderRelay {
     /// Creates a relay for the providers in the state. `keys` decrypt their credentials.
-    #[must_use]
     pub(crate) fn new(consensus: &Consensus, egress: &Egress, keys: Option<Arc<SealKeys>>) -> Self {
         let issued = watch::Sender::default();
         Self {
@@ -119,7 +118,6 @@ impl ProviderRelay {
         (!is_readable).then(|| "the CA key".to_owned())
     }
 
-    #[must_use]
     pub(crate) fn egress(&self) -> &Egress {
         &self.shared.egress
     }

@@ -55,7 +55,6 @@ pub enum SealError {
 
 impl SealKeys {
     /// Whether `sealed` is encrypted under the key that new seals use.
-    #[must_use]
     pub const fn is_newest(&self, sealed: &SealedSecret) -> bool {
         sealed.key == self.first
     }
@@ -156,7 +155,6 @@ impl fmt::Debug for SealKeys {
 }
 
 /// Generates the contents of a key file with one new key.
-#[must_use]
 pub fn new_key_file(host: &Host, id: u32) -> String {
     let mut key = [0_u8; 32];
     host.fill_random(&mut key);

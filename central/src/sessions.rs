@@ -72,7 +72,6 @@ struct SessionsInner {
 
 impl EdgeSessions {
     /// Creates an empty session table. `stop` ends all sessions.
-    #[must_use]
     pub(crate) fn new(host: &Host, consensus: &Consensus, usage: &UsageService, stop: StopToken) -> Self {
         let reports = ReportBatcher::start(host, consensus);
         let (has_quorum, _seen) = watch::channel(false);
@@ -219,19 +218,16 @@ impl EdgeSessions {
     }
 
     /// Whether this node is in contact with a quorum.
-    #[must_use]
     pub(crate) fn has_quorum(&self) -> bool {
         *self.shared.has_quorum.borrow()
     }
 
     /// The attached edges and their last reported status.
-    #[must_use]
     pub(crate) fn attached(&self) -> Vec<AttachedEdge> {
         self.shared.table.lock().attached()
     }
 
     /// The number of attached edges.
-    #[must_use]
     pub(crate) fn count(&self) -> usize {
         self.shared.table.lock().count()
     }

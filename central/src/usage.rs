@@ -192,7 +192,6 @@ impl StoreHandle {
 
 impl UsageService {
     /// Starts the store in the data directory `dir`. Returns it with its feed and its writer task.
-    #[must_use]
     pub fn start(host: &Host, dir: &Path, retention: UsageRetention) -> (Self, ReceiptFeed, AbortOnDrop<()>) {
         let location = host.disk().native(&dir.join(FILE)).map_or(StoreLocation::Memory, StoreLocation::File);
         let handle = StoreHandle { location, store: Arc::default(), is_closed: Arc::default() };

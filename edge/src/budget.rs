@@ -160,7 +160,6 @@ pub enum StorageError {
 
 impl StorageError {
     /// Whether nothing was written for lack of space, so that a retry may succeed.
-    #[must_use]
     pub const fn is_full(&self) -> bool {
         matches!(self, Self::Wal(WalError::Full | WalError::Backlogged))
     }
@@ -313,7 +312,6 @@ impl Budgets {
     }
 
     /// The number of calls that hold or wait for credit.
-    #[must_use]
     pub fn open_calls(&self) -> u32 {
         self.shared.open.load(Ordering::Relaxed)
     }

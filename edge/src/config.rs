@@ -134,7 +134,6 @@ pub enum TlsSource {
 
 impl TlsSource {
     /// The files, unless the certificate comes from central.
-    #[must_use]
     pub const fn files(&self) -> Option<&TlsFiles> {
         match self {
             Self::Files(files) => Some(files),

@@ -143,7 +143,6 @@ impl BoundEdge {
     }
 
     /// The client listeners' addresses, in the configuration's order.
-    #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.addresses()
     }

@@ -59,37 +59,31 @@ pub struct ConfigSnapshot {
 
 impl ConfigSnapshot {
     /// Central's stamp; the default before the first configuration.
-    #[must_use]
     pub const fn stamp(&self) -> Stamp {
         self.stamp
     }
 
     /// The stamp of the last snapshot that changed a provider, model, group or route, or the need for cache salts.
-    #[must_use]
     pub const fn serving_stamp(&self) -> Stamp {
         self.serving_stamp
     }
 
     /// The configuration's version; 0 before the first.
-    #[must_use]
     pub const fn epoch(&self) -> Epoch {
         self.catalog.epoch
     }
 
     /// The catalog that it was compiled from.
-    #[must_use]
     pub const fn catalog(&self) -> &Catalog {
         &self.catalog
     }
 
     /// All budgets, by name.
-    #[must_use]
     pub const fn budgets(&self) -> &SharedMap<Name, Budget> {
         &self.catalog.budgets
     }
 
     /// The principal of the key with this hash.
-    #[must_use]
     pub fn principal(&self, hash: &KeyHash) -> Option<&Arc<Principal>> {
         self.principals.find(hash)
     }
@@ -152,13 +146,11 @@ impl ConfigSnapshot {
     }
 
     /// A model's limiter.
-    #[must_use]
     pub fn model_limiter(&self, model: &ModelName) -> Option<&SharedLimiter> {
         self.model_limiters.get(model)
     }
 
     /// All model names, private ones included. A client's call uses its tenant's view instead.
-    #[must_use]
     pub fn all_routes(&self) -> &RouteTable {
         &self.views.whole.routes
     }
@@ -249,7 +241,6 @@ struct SnapshotStoreInner {
 
 impl SnapshotStore {
     /// An empty store for an edge of region `home`.
-    #[must_use]
     pub fn new(home: RegionName) -> Self {
         Self(Arc::new(SnapshotStoreInner {
             home,
@@ -264,13 +255,11 @@ impl SnapshotStore {
     }
 
     /// The edge's region.
-    #[must_use]
     pub fn home(&self) -> &RegionName {
         &self.0.home
     }
 
     /// The current snapshot.
-    #[must_use]
     pub fn load(&self) -> Arc<ConfigSnapshot> {
         self.0.current.load_full()
     }
@@ -292,7 +281,6 @@ impl SnapshotStore {
 
     /// Whether data that a key stored at this edge may be sent to a region, given that its country of origin is
     /// unknown.
-    #[must_use]
     pub fn may_send(&self, key: &KeyHash, to: &RegionName) -> bool {
         self.load()
             .principal(key)
@@ -305,7 +293,6 @@ impl SnapshotStore {
     }
 
     /// The addresses of the mesh's nodes.
-    #[must_use]
     pub fn nodes(&self) -> Arc<Vec<NodeAddr>> {
         self.0.nodes.load_full()
     }
@@ -333,7 +320,6 @@ impl SnapshotStore {
     }
 
     /// Time since central last confirmed the configuration; [`Duration::MAX`] if there is none.
-    #[must_use]
     pub fn age(&self, now: Mono) -> Duration {
         match self.0.confirmed_at.load(Ordering::Relaxed) {
             i64::MIN => Duration::MAX,
@@ -350,7 +336,6 @@ impl SnapshotStore {
     }
 
     /// Subscribes to changes of the configuration and of the nodes.
-    #[must_use]
     pub fn watch(&self) -> SnapshotWatcher {
         SnapshotWatcher(self.0.changes.subscribe())
     }

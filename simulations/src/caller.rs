@@ -22,13 +22,11 @@ pub struct SimClient {
 
 impl SimClient {
     /// A caller on `host` that shows `key`.
-    #[must_use]
     pub fn new(host: Host, key: &str) -> Self {
         Self { host, key: key.to_owned() }
     }
 
     /// Its host.
-    #[must_use]
     pub const fn host(&self) -> &Host {
         &self.host
     }
@@ -96,7 +94,6 @@ pub struct EdgeResponse {
 
 impl EdgeResponse {
     /// The code of an error in OpenAI's shape; empty when there is none.
-    #[must_use]
     pub fn code(&self) -> String {
         let body: serde_json::Value = serde_json::from_str(&self.text).unwrap_or_default();
         let code = body.pointer("/error/code").and_then(serde_json::Value::as_str);

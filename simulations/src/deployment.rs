@@ -253,13 +253,11 @@ impl Deployment {
     }
 
     /// The machine of the node called `name`.
-    #[must_use]
     pub fn machine(&self, name: &str) -> Option<&Machine> {
         self.nodes.get(name).map(|node| &node.machine)
     }
 
     /// The operator.
-    #[must_use]
     pub const fn operator(&self) -> &SimOperator {
         &self.operator
     }
@@ -336,13 +334,11 @@ impl Deployment {
     }
 
     /// Whether the node called `name` has returned. A real process exits then, without waiting for other tasks.
-    #[must_use]
     pub fn has_exited(&self, name: &str) -> bool {
         self.processes.lock().get(name).is_some_and(|process| process.main.is_finished())
     }
 
     /// Nodes that ended without being asked or killed, and why.
-    #[must_use]
     pub fn ended(&self) -> Vec<String> {
         self.ended.lock().clone()
     }

@@ -185,13 +185,11 @@ impl Evidence {
     }
 
     /// The level that a row of the ledger is of; `None`: the strict tenant's own budget, or one that operators share.
-    #[must_use]
     pub fn level(&self, budget: &str) -> Option<&BudgetSpec> {
         self.facts.levels.iter().find(|level| level.name == budget)
     }
 
     /// Whether a row of the ledger is of the strict tenant's own budget, or of one that operators share.
-    #[must_use]
     pub fn is_own(&self, row: &LedgerRow) -> bool {
         let name = row.budget.as_str();
         name != crate::history::SESSION_BUDGET
@@ -200,7 +198,6 @@ impl Evidence {
     }
 
     /// The rows of the final ledger that belong to populations, by tenant.
-    #[must_use]
     pub fn tenant_rows(&self) -> BTreeMap<&str, Vec<&LedgerRow>> {
         let mut rows: BTreeMap<&str, Vec<&LedgerRow>> = BTreeMap::new();
         for row in self.ledger.iter().flat_map(|ledger| &ledger.rows) {
@@ -212,13 +209,11 @@ impl Evidence {
     }
 
     /// Whether a fault struck a machine of a kind.
-    #[must_use]
     pub fn hits(&self, struck: &InjectedFault, kind: MachineKind) -> bool {
         struck.machines.iter().any(|name| self.facts.machines.get(name) == Some(&kind))
     }
 
     /// What `input` and `output` tokens of a model cost, the call included.
-    #[must_use]
     pub fn cost(&self, model: &str, (input, output): (u64, u64)) -> u64 {
         let facts = &self.facts;
         // Records name a wildcard's model with the provider's prefix.
@@ -231,14 +226,12 @@ impl Evidence {
     }
 
     /// The cost of the tokens at the most expensive model, in nano-dollars.
-    #[must_use]
     pub fn dearest_cost(&self, tokens: (u64, u64)) -> u64 {
         let models = self.facts.dear.keys().chain(self.facts.listed.keys());
         models.map(|model| self.cost(model, tokens)).fold(self.cost("", tokens), u64::max)
     }
 
     /// The charge for tokens whose cost no server reported.
-    #[must_use]
     pub fn estimated_cost(&self, model: &str, tokens: (u64, u64)) -> u64 {
         self.cost(model, tokens) * self.facts.rates_above_cost.unwrap_or(1)
     }

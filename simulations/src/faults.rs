@@ -215,7 +215,6 @@ pub enum DiskFault {
 
 impl Fault {
     /// Its kind, as scenario files call it.
-    #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Crash { .. } => "crash",
@@ -245,7 +244,6 @@ impl Fault {
 
     /// The fault's kind as the history records it. The end of an edge counts as a drain or a power loss. A disk that
     /// hangs has its own kind, because it loses nothing.
-    #[must_use]
     pub const fn effect(&self) -> &'static str {
         match self {
             Self::EndEdge { how: EdgeEnd::RemoveEdge, .. } => "drain",
@@ -257,7 +255,6 @@ impl Fault {
 
     /// When it heals that strikes at `at` and is asked to last `until`: a transfer is over at once, a disk that was lost
     /// for good never comes back.
-    #[must_use]
     pub const fn lasts(&self, at: u64, until: FaultEnd) -> FaultEnd {
         match self {
             Self::Transfer { .. } | Self::RaiseLevel { .. } | Self::AddEdge { .. } => FaultEnd::At(at + 1),
@@ -269,7 +266,6 @@ impl Fault {
     }
 
     /// Everybody it names.
-    #[must_use]
     pub fn targets(&self) -> Vec<FaultTarget> {
         match self {
             Self::Crash { target }

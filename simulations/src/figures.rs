@@ -62,7 +62,6 @@ pub struct RunMetrics {
 
 impl RunMetrics {
     /// The figures that `evidence` holds.
-    #[must_use]
     pub fn of(evidence: &Evidence) -> Self {
         let sustained: Vec<&ObservedCall> = sustained_calls(evidence).collect();
         let well = sustained.iter().filter(|call| is_served(call)).count() as u64;
@@ -97,7 +96,6 @@ impl RunMetrics {
     }
 
     /// All distributions that have values, by name; in milliseconds.
-    #[must_use]
     pub fn times(&self) -> Vec<(String, &[u64])> {
         let named = [
             ("leader lost → another leads", &self.led_again),
@@ -118,7 +116,6 @@ impl RunMetrics {
     }
 
     /// Calls that ended well, and that did not, by whose they were.
-    #[must_use]
     pub fn shares(&self) -> Vec<(&'static str, (u64, u64))> {
         let named = [
             ("sustained regions", self.sustained),
@@ -163,7 +160,6 @@ impl RunMetrics {
 }
 
 /// The value that `of` in a hundred of `times` are at or below; `None` of nothing.
-#[must_use]
 pub fn percentile(times: &[u64], of: u64) -> Option<u64> {
     let mut sorted = times.to_vec();
     sorted.sort_unstable();

@@ -334,13 +334,11 @@ pub enum ServedEnd {
 impl ObservedCall {
     /// The `traceparent` header of the call numbered `id`. The trace id ties the edge's record to the call, also when the
     /// caller never sees a request id. It is the number plus 1, since 0 is no trace id.
-    #[must_use]
     pub fn traceparent(id: u64) -> String {
         format!("00-{:032x}-0000000000000001-00", u128::from(id) + 1)
     }
 
     /// The number of the call that a record's trace id stands for.
-    #[must_use]
     pub fn of_trace(trace: &str) -> Option<u64> {
         u64::from_str_radix(trace, 16).ok()?.checked_sub(1)
     }
@@ -348,7 +346,6 @@ impl ObservedCall {
 
 impl ConfigWrite {
     /// The name of the tenant that shows the change.
-    #[must_use]
     pub fn tenant(serial: u64) -> String {
         format!("serial-{serial}")
     }
@@ -356,13 +353,11 @@ impl ConfigWrite {
 
 impl HistoryRecorder {
     /// An empty history that `clock` times.
-    #[must_use]
     pub fn new(clock: Arc<dyn HostClock>) -> Self {
         Self { clock, history: Arc::default() }
     }
 
     /// Since the run began.
-    #[must_use]
     pub fn now(&self) -> Mono {
         self.clock.mono()
     }
@@ -373,13 +368,11 @@ impl HistoryRecorder {
     }
 
     /// All so far.
-    #[must_use]
     pub fn history(&self) -> History {
         self.history.lock().clone()
     }
 
     /// Takes it out.
-    #[must_use]
     pub fn take(&self) -> History {
         std::mem::take(&mut self.history.lock())
     }
@@ -411,13 +404,11 @@ impl History {
     }
 
     /// The call numbered `id`.
-    #[must_use]
     pub fn call(&self, id: u64) -> Option<&ObservedCall> {
         self.calls.get(usize::try_from(id).ok()?)
     }
 
     /// The usage that a server told, unless it was late and the node that read the stream crashed before passing it on.
-    #[must_use]
     pub fn delivered_usage(&self, served: &ServedRequest) -> Option<(u64, u64)> {
         /// From the server through a relay to the edge.
         const TRANSIT: Duration = Duration::from_millis(100);
@@ -436,13 +427,11 @@ impl History {
     }
 
     /// The tenant of a population that made `call`.
-    #[must_use]
     pub fn tenant(&self, call: &ObservedCall) -> Option<&str> {
         self.extras.get(&call.id)?.tenant.as_deref()
     }
 
     /// When the part of the run called `name` began.
-    #[must_use]
     pub fn phase(&self, name: &str) -> Option<Mono> {
         self.phases.iter().find(|(_at, phase)| *phase == name).map(|(at, _phase)| *at)
     }

@@ -172,7 +172,6 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
 pub type InvariantCheck = fn(&Evidence) -> Vec<Violation>;
 
 /// What all invariants find wrong.
-#[must_use]
 pub fn judge(evidence: &Evidence) -> Vec<Violation> {
     ALL.iter().flat_map(|(_name, judge)| judge(evidence)).collect()
 }

@@ -44,7 +44,6 @@ pub enum Linearizability {
 }
 
 /// Judges the operations on a register that held `first`, in at most `most` states.
-#[must_use]
 pub fn check(first: u64, operations: &[RegisterOperation], most: usize) -> Linearizability {
     let mut operations: Vec<RegisterOperation> =
         operations.iter().copied().filter(|one| matters(one, operations)).collect();

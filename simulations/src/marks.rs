@@ -128,7 +128,6 @@ marks! {
 }
 
 /// The marks that a run hit.
-#[must_use]
 pub fn hit(evidence: &Evidence) -> BTreeSet<Mark> {
     Mark::ALL.iter().copied().filter(|mark| is_hit(*mark, evidence)).collect()
 }

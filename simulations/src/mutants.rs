@@ -41,7 +41,6 @@ const CREDENTIALS: &str = "(credentials)";
 const STATEMENTS: &str = "(statements)";
 
 /// The scenarios that are to find a mutant, the likeliest first.
-#[must_use]
 pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
     match mutant {
         Mutant::LostSync | Mutant::VoteLost | Mutant::EntryNotDurable => &["central-power-fails"],
@@ -149,7 +148,6 @@ pub struct MutantSearch {
 
 impl MutantSearch {
     /// Hunts in these scenarios.
-    #[must_use]
     pub fn new(scenarios: BTreeMap<String, Arc<Scenario>>) -> Self {
         Self { scenarios, clean: Lock::default() }
     }
@@ -185,7 +183,6 @@ impl MutantSearch {
     }
 
     /// What the product as it ships did wrong, by scenario and seed.
-    #[must_use]
     pub fn unclean(&self) -> Vec<(String, u64, Violation)> {
         let clean = self.clean.lock();
         let first = clean

@@ -68,7 +68,6 @@ impl SimOperator {
     }
 
     /// Their host; what they do runs on it.
-    #[must_use]
     pub const fn host(&self) -> &Host {
         &self.host
     }

@@ -82,7 +82,6 @@ pub enum PlayError {
 }
 
 /// Plays `schedule` in a world of its own and judges it. What keeps the run from counting is a violation too.
-#[must_use]
 pub fn play(scenario: &Arc<Scenario>, schedule: &Arc<Schedule>, how: &PlayOptions) -> RunOutcome {
     let scenario = &Arc::new(schedule.fit(scenario));
     let usual = EngineOptions::seed(schedule.seed);
@@ -165,7 +164,6 @@ const fn engine_name(failure: &EngineError) -> &'static str {
 }
 
 /// Processor time of this thread, from Linux's scheduler; zero elsewhere.
-#[must_use]
 pub fn cpu_time() -> Duration {
     let text = crate::files::read(std::path::Path::new("/proc/thread-self/schedstat")).unwrap_or_default();
     Duration::from_nanos(text.split_whitespace().next().and_then(|ns| ns.parse().ok()).unwrap_or(0))

@@ -132,7 +132,6 @@ pub enum RealError {
 
 /// What machines can be made of here: namespaces when this process may have mounts of its own, which it then has, so that
 /// runs leave nothing behind; else the loopback device. Called once, before there is a second thread.
-#[must_use]
 pub fn prepare() -> NetworkMode {
     match simulation_chaos::isolate() {
         Ok(()) => {

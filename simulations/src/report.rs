@@ -76,7 +76,6 @@ pub struct ScenarioReport {
 
 impl ScenarioReport {
     /// Simulated seconds per second of a processor.
-    #[must_use]
     pub fn speed(&self) -> f64 {
         ratio(self.simulated_ms, self.cpu_ms)
     }
@@ -89,7 +88,6 @@ impl ScenarioReport {
 
     /// What all runs together do not keep of what is expected. A share below one allows one call to go wrong in however
     /// few there are.
-    #[must_use]
     pub fn short_of(&self) -> Vec<String> {
         let (well, failed) = self.figures.sustained;
         let (share, first_byte) = self.expect;
@@ -171,13 +169,11 @@ impl SweepReport {
     }
 
     /// Runs of all scenarios.
-    #[must_use]
     pub fn runs(&self) -> u64 {
         self.scenarios.values().map(|scenario| scenario.runs).sum()
     }
 
     /// Marks that no run hit.
-    #[must_use]
     pub fn never_seen(&self) -> Vec<Mark> {
         let seen: BTreeSet<Mark> =
             self.scenarios.values().flat_map(|scenario| scenario.marks.keys().copied()).collect();
@@ -185,7 +181,6 @@ impl SweepReport {
     }
 
     /// Kinds of faults that struck and after which nothing changed for anybody, in any run.
-    #[must_use]
     pub fn never_bit(&self) -> Vec<String> {
         let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
         for (kind, (_struck, bit)) in self.scenarios.values().flat_map(|scenario| &scenario.figures.faults) {

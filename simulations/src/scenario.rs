@@ -266,7 +266,6 @@ impl Scenario {
     }
 
     /// All regions in which something stands.
-    #[must_use]
     pub fn regions(&self) -> Vec<String> {
         let topology = &self.topology;
         let mut regions: Vec<String> = topology.central.clone();
@@ -278,7 +277,6 @@ impl Scenario {
     }
 
     /// The crowd called `tenant`.
-    #[must_use]
     pub fn crowd(&self, tenant: &str) -> Option<&Crowd> {
         self.crowd.iter().find(|crowd| crowd.tenant == tenant)
     }

@@ -50,7 +50,6 @@ pub struct Schedule {
 }
 
 /// What the machine is called that takes the place of the central node called `name`.
-#[must_use]
 pub fn successor(name: &str) -> String {
     format!("{name}-2")
 }
@@ -119,13 +118,11 @@ pub enum FaultEnd {
 
 impl Schedule {
     /// Whether a member of central is replaced, so that machines must stand ready.
-    #[must_use]
     pub fn replaces(&self) -> bool {
         self.faults.iter().any(|dated| matches!(dated.fault, Fault::Replace { .. }))
     }
 
     /// The edges that its faults add, numbered after those of `topology`.
-    #[must_use]
     pub fn added_edges(&self, topology: &Topology) -> Vec<NodeLocation> {
         let mut grown = topology.clone();
         for dated in &self.faults {
@@ -138,7 +135,6 @@ impl Schedule {
     }
 
     /// The scenario without what the schedule leaves out.
-    #[must_use]
     pub fn fit(&self, scenario: &Scenario) -> Scenario {
         let mut scenario = scenario.clone();
         scenario.topology.server.retain(|server| !self.without.contains(&server.name));
@@ -147,7 +143,6 @@ impl Schedule {
     }
 
     /// What `seed` draws of `scenario`.
-    #[must_use]
     pub fn draw(scenario: &Scenario, seed: u64) -> Self {
         let stream = |purpose: &str| Random::for_purpose(seed, &format!("schedule: {purpose}"));
         let links = links(scenario, &mut stream("links"));
@@ -274,7 +269,6 @@ fn crowds(scenario: &Scenario, random: &mut Random) -> Vec<CallerPlan> {
 }
 
 /// Whole milliseconds.
-#[must_use]
 pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

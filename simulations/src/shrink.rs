@@ -39,7 +39,6 @@ pub fn shrink(schedule: &Schedule, most: usize, violates: impl FnMut(&Schedule) 
 }
 
 /// Makes the schedule of a run small that violated `invariant`, by playing.
-#[must_use]
 pub fn shrink_by_playing(
     scenario: &Arc<Scenario>,
     schedule: &Schedule,

@@ -145,7 +145,6 @@ impl AcmeState {
 
 impl ValidationMethod {
     /// The place where the challenge for `domain` is answered. A wildcard shares it with its base domain.
-    #[must_use]
     pub fn location(&self, domain: &str) -> ChallengeLocation {
         match self {
             Self::Dns { alias } => {
@@ -160,7 +159,6 @@ impl ValidationMethod {
 impl ManagedCertificate {
     /// The record for `spec`. It keeps the certificate of `earlier`, and also its order and backoff unless `spec`
     /// needs another order.
-    #[must_use]
     pub fn configured(spec: &CertificateSpec, earlier: Option<&Self>) -> Self {
         let spec = spec.clone();
         let issued = earlier.and_then(|earlier| earlier.issued.clone());
@@ -177,7 +175,6 @@ impl ManagedCertificate {
     }
 
     /// The time from which the leader orders, or continues its order.
-    #[must_use]
     pub fn due_at(&self) -> WallMs {
         let current = self.issued.as_ref().filter(|issued| issued.request == self.spec.request);
         let renewal = current.filter(|_| self.order.is_none()).map(|issued| issued.renew_at);

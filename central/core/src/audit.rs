@@ -102,25 +102,21 @@ pub struct AuditState {
 
 impl AuditState {
     /// The number of records, including expired ones.
-    #[must_use]
     pub const fn size(&self) -> u64 {
         self.tree.size()
     }
 
     /// The root of the tree of all records.
-    #[must_use]
     pub fn root(&self) -> Digest {
         self.tree.root()
     }
 
     /// The number of records whose retention has ended.
-    #[must_use]
     pub const fn expired(&self) -> u64 {
         self.expired
     }
 
     /// The key that signs checkpoints.
-    #[must_use]
     pub const fn key(&self) -> Option<&AuditKey> {
         self.key.as_ref()
     }

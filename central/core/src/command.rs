@@ -146,7 +146,6 @@ const MAX_INLINE_KEY_COMMANDS: usize = 16;
 
 impl Command {
     /// The command without its attribution.
-    #[must_use]
     pub fn inner(&self) -> &Self {
         match self {
             Self::Attributed(attributed) => &attributed.command,
@@ -155,7 +154,6 @@ impl Command {
     }
 
     /// Whether applying the command may take more than a few milliseconds.
-    #[must_use]
     pub fn is_slow(&self) -> bool {
         if let Self::Attributed(attributed) = self {
             return attributed.command.is_slow();

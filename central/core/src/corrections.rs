@@ -57,7 +57,6 @@ impl Corrections {
     }
 
     /// The number of repricings so far.
-    #[must_use]
     pub const fn repricings(&self) -> u64 {
         self.repricings
     }

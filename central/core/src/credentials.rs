@@ -24,39 +24,33 @@ pub struct ReplicaOrigin {
 
 impl CredentialId {
     /// Names a key of a provider.
-    #[must_use]
     pub const fn of_provider(provider: Name, key: Name) -> Self {
         Self { provider, key, replica: None, issuer_url: None, integration: None }
     }
 
     /// Names the credential of a replica at its present origin.
-    #[must_use]
     pub fn of_replica(model: &ModelName, replica: &Replica) -> Self {
         let at = ReplicaOrigin { model: model.clone(), origin: origin(&replica.url) };
         Self { replica: Some(at), ..Self::of_provider(Name::mesh(), replica.name.clone()) }
     }
 
     /// Names the credential that the placed replicas of a model share.
-    #[must_use]
     pub fn of_placement(model: &ModelName) -> Self {
         let at = ReplicaOrigin { model: model.clone(), origin: String::new() };
         Self { replica: Some(at), ..Self::of_provider(Name::mesh(), Name::mesh()) }
     }
 
     /// Names the client secret of an issuer at `url`. An issuer that moves has no secret until one is given.
-    #[must_use]
     pub fn of_issuer(name: &Name, url: &str) -> Self {
         Self { issuer_url: Some(url.to_owned()), ..Self::of_provider(Name::mesh(), name.clone()) }
     }
 
     /// The client secret that `issuer` uses, if any.
-    #[must_use]
     pub fn used_by_issuer(issuer: &Issuer) -> Option<Self> {
         issuer.sign_in.as_ref()?.is_confidential.then(|| Self::of_issuer(&issuer.name, &issuer.url))
     }
 
     /// Whether `catalog` has the provider's key, the replica or the client that this names.
-    #[must_use]
     pub fn is_used_in(&self, catalog: &Catalog) -> bool {
         match &self.replica {
             Some(at) => catalog.models.get(&at.model).is_some_and(|model| self.is_used_by(model)),
@@ -93,7 +87,6 @@ impl CredentialId {
     }
 
     /// The credential that the placed replicas of `model` use, if any.
-    #[must_use]
     pub fn used_by_placement(model: &Model) -> Option<Self> {
         model.replica_template()?.authenticated.then(|| Self::of_placement(&model.name))
     }

@@ -121,7 +121,6 @@ pub struct QueuedEvent {
 
 impl QueuedEvent {
     /// The id by which receivers deduplicate. Its time keeps it unique after a restore, which uses numbers again.
-    #[must_use]
     pub fn id(&self) -> String {
         format!("evt_{}_{}", self.at.as_millis(), self.number)
     }
@@ -203,13 +202,11 @@ impl WebhookState {
     }
 
     /// The number of the next event to be queued.
-    #[must_use]
     pub const fn next_number(&self) -> u64 {
         self.next
     }
 
     /// Whether an observation at `now` would remove the oldest event for its age.
-    #[must_use]
     pub fn has_expired(&self, now: WallMs) -> bool {
         self.events.get(&self.first).is_some_and(|oldest| now.since(oldest.at) > EVENT_RETENTION)
     }

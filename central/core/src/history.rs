@@ -87,13 +87,11 @@ struct RetainedEpoch {
 
 impl EpochRecord {
     /// Whether the record stands for several epochs, of which only the last can be restored.
-    #[must_use]
     pub fn is_merged(&self) -> bool {
         self.kind == EpochKind::Merged
     }
 
     /// Whether the epoch only replaced secrets, which no rollback restores.
-    #[must_use]
     pub fn replaced_only_secrets(&self) -> bool {
         self.back.is_empty() && self.replaced_urls.is_empty() && self.note.contains(CREDENTIALS_NOTE)
     }
@@ -159,7 +157,6 @@ impl EpochHistory {
     }
 
     /// The URLs that webhooks had in `epoch`, and that later epochs have replaced.
-    #[must_use]
     pub fn urls_of(&self, epoch: Epoch) -> BTreeMap<&CredentialId, &SealedSecret> {
         let later = self.records().rev().take_while(|record| record.epoch > epoch);
         let mut urls = BTreeMap::new();
@@ -168,7 +165,6 @@ impl EpochHistory {
     }
 
     /// The changes from epoch `have` to the newest, epoch by epoch; `None` if `have` is too old or unknown.
-    #[must_use]
     pub fn since(&self, have: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         if have == self.newest() {
             return Some(Vec::new());
@@ -179,27 +175,23 @@ impl EpochHistory {
     }
 
     /// Whether nothing but registered and placed replicas and cache generations has changed since epoch `base`.
-    #[must_use]
     pub fn is_unedited_since(&self, base: Epoch) -> bool {
         let mut later = self.records.iter().filter(|retained| retained.record.epoch > base);
         (self.oldest()..=self.newest()).contains(&base) && later.all(|retained| retained.is_automatic)
     }
 
     /// The current epoch.
-    #[must_use]
     pub fn newest(&self) -> Epoch {
         self.records().next_back().map_or(Epoch(0), |record| record.epoch)
     }
 
     /// The oldest epoch that can be restored.
-    #[must_use]
     pub fn oldest(&self) -> Epoch {
         let before = |record: &EpochRecord| record.epoch.0.saturating_sub((!record.is_merged()).into());
         Epoch(self.records().next().map_or(0, before))
     }
 
     /// Reconstructs epoch `to`, with the minted keys and budgets of `newest`; `None` if it is not retained.
-    #[must_use]
     pub fn content(&self, newest: &Catalog, to: Epoch) -> Option<Catalog> {
         let mut catalog = self.undone(newest, to)?;
         crate::keys::carry_over(&mut catalog, newest);
@@ -223,7 +215,6 @@ impl EpochHistory {
     }
 
     /// The newest previous version of a provider that had this key.
-    #[must_use]
     pub fn provider_with(&self, of: &CredentialId) -> Option<&Provider> {
         let mut versions = self.records.iter().rev().flat_map(|retained| retained.providers.iter());
         versions.find(|provider| provider.name == of.provider && provider.has_key(&of.key))

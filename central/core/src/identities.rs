@@ -278,13 +278,11 @@ pub(crate) fn token_id(hash: &KeyHash) -> String {
 
 impl TokenRecord {
     /// The end of the token's lifetime.
-    #[must_use]
     pub fn expires(&self) -> WallMs {
         self.created.plus(std::time::Duration::from_secs(self.terms.ttl_s.into()))
     }
 
     /// Whether no further node may join with the token.
-    #[must_use]
     pub fn is_used_up(&self) -> bool {
         self.terms.uses.is_some_and(|uses| self.used >= uses)
     }
@@ -292,13 +290,11 @@ impl TokenRecord {
 
 impl Identities {
     /// The revocation that covers every certificate of an identity, if there is one.
-    #[must_use]
     pub fn revocation(&self, role: Role, name: &Name) -> Option<&RevokedIdentity> {
         self.revoked.get(&(role, name.clone())).filter(|revoked| revoked.readmitted.is_none())
     }
 
     /// The part that every node applies to its peers.
-    #[must_use]
     pub fn directory(&self) -> NodeDirectory {
         let revoked = self.revoked.iter().map(|((role, node), revoked)| Revocation {
             role: *role,

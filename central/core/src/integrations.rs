@@ -68,7 +68,6 @@ impl SecretField {
         [Self::WebhookUrl, Self::WebhookSecret, Self::AcmeKey, Self::KafkaPassword, Self::ClickHousePassword];
 
     /// The field's path in its integration. Seals contain it, so it never changes.
-    #[must_use]
     pub const fn path(self) -> &'static str {
         match self {
             Self::WebhookUrl => "webhook.url",
@@ -147,7 +146,6 @@ impl SecretUse {
 
 impl CredentialId {
     /// Names a secret of an integration at its present destination; `None` if it uses no such secret.
-    #[must_use]
     pub fn of_integration(integration: &Integration, field: SecretField) -> Option<Self> {
         let used = SecretUse { field, destination: field.destination(integration)? };
         Some(Self { integration: Some(used), ..Self::of_provider(Name::mesh(), integration.name.clone()) })
@@ -165,7 +163,6 @@ impl CredentialId {
 }
 
 /// Decodes the secrets of Standard Webhooks, separated by white space; `None` unless there are 1 to 4 and all are valid.
-#[must_use]
 pub fn signing_keys(secrets: &str) -> Option<Vec<Vec<u8>>> {
     let decode = |secret: &str| {
         let key = BASE64.decode(secret.strip_prefix("whsec_")?.as_bytes()).ok()?;

@@ -18,7 +18,6 @@ pub struct KeySetFetch {
 
 impl KeySetFetch {
     /// `issuer` is the version for which the fetch began.
-    #[must_use]
     pub fn new(issuer: &Issuer, keys: Vec<PublicKey>) -> Self {
         Self {
             issuer: issuer.name.clone(),
@@ -45,7 +44,6 @@ impl KeySetFetch {
     }
 
     /// The IDs of the keys, for logs.
-    #[must_use]
     pub fn key_ids(&self) -> String {
         format!("{:?}", self.keys.iter().filter_map(|key| key.id.as_deref()).collect::<Vec<_>>())
     }

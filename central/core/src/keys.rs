@@ -55,7 +55,6 @@ impl KeyChange {
 
 /// Turns a change that was planned against `current` into a [`KeyChange`], if it concerns only minted objects. Other
 /// commands are returned as they are.
-#[must_use]
 pub fn without_epoch(command: Command, current: &Catalog) -> Command {
     let Command::ChangeCatalog(change) = command else { return command };
     if !change.credentials.is_empty() || !(1..=MAX_CHANGES).contains(&change.changes.len()) {
@@ -70,7 +69,6 @@ pub fn without_epoch(command: Command, current: &Catalog) -> Command {
 }
 
 /// The configuration after `changes`, unchecked.
-#[must_use]
 pub fn applied(current: &Catalog, changes: &[Change]) -> Catalog {
     let mut next = current.clone();
     changes.iter().cloned().for_each(|change| next.apply(change));
@@ -100,7 +98,6 @@ fn budget_name(key: &str) -> String {
 }
 
 /// The budget that was minted with a key.
-#[must_use]
 pub fn budget_of<'a>(catalog: &'a Catalog, key: &Name) -> Option<&'a Budget> {
     let budget = catalog.budgets.get(budget_name(key.as_str()).as_str())?;
     let is_own = matches!(&budget.scope, BudgetScope::Key(scope) if scope == key);

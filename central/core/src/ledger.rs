@@ -219,7 +219,6 @@ impl Ledger {
     }
 
     /// The position of an incarnation's next receipt; `None` unless the incarnation is open.
-    #[must_use]
     pub fn next_receipt(&self, edge: &Name, incarnation: Incarnation) -> Option<u64> {
         self.edges.get(edge)?.next_receipt(incarnation)
     }
@@ -240,13 +239,11 @@ impl Ledger {
     }
 
     /// The log clock at the last entry that carried reports.
-    #[must_use]
     pub const fn clock(&self) -> LogMs {
         self.clock
     }
 
     /// The ledger's time: the latest time of any entry.
-    #[must_use]
     pub const fn now(&self) -> WallMs {
         self.now
     }

@@ -98,13 +98,11 @@ pub struct KnownModel {
 }
 
 /// The day on which the facts were gathered, such as `2026-12-31`.
-#[must_use]
 pub fn date() -> &'static str {
     header("# date: ")
 }
 
 /// The public catalogues that the facts come from.
-#[must_use]
 pub fn credit() -> &'static str {
     header("# credit: ")
 }
@@ -114,19 +112,16 @@ fn header(start: &str) -> &'static str {
 }
 
 /// All services, with the makers of models before their resellers.
-#[must_use]
 pub fn services() -> &'static [Service] {
     &SERVICES
 }
 
 /// The service of this name.
-#[must_use]
 pub fn service(name: &str) -> Option<&'static Service> {
     services().iter().find(|one| one.name == name)
 }
 
 /// The service that a preset calls.
-#[must_use]
 pub fn of_preset(preset: &str) -> Option<&'static Service> {
     services()
         .iter()
@@ -134,14 +129,12 @@ pub fn of_preset(preset: &str) -> Option<&'static Service> {
 }
 
 /// The `catalogue` that a preset gives to a provider.
-#[must_use]
 pub fn name_for_preset(preset: &str) -> Option<&'static str> {
     let own = SELF_HOSTED_PRESETS.contains(&preset).then_some(SELF_HOSTED);
     of_preset(preset).map(|one| one.name.as_str()).or(own)
 }
 
 /// The service at a host name in lower case.
-#[must_use]
 pub fn of_host(host: &str) -> Option<&'static Service> {
     let matches = |known: &String| {
         if known.ends_with('.') { host.starts_with(known.as_str()) } else { host.ends_with(known.as_str()) }
@@ -150,7 +143,6 @@ pub fn of_host(host: &str) -> Option<&'static Service> {
 }
 
 /// The operation that the name of an unlisted model suggests.
-#[must_use]
 pub fn likely_operation(model: &str) -> Operation {
     let hints: [(&[&str], Operation); 6] = [
         (&["rerank"], Operation::Rerank),
@@ -168,14 +160,12 @@ pub fn likely_operation(model: &str) -> Operation {
 
 impl Service {
     /// The models that it still offers, sorted by name.
-    #[must_use]
     pub fn models(&self) -> Vec<KnownModel> {
         let entries = self.names().filter_map(|name| Some((name, self.entry(name, "")?)));
         entries.filter(|(_name, entry)| entry.0.is_current).map(|(name, entry)| known(name, &entry)).collect()
     }
 
     /// As [`Service::models`], with the prices and the further models of `stored`.
-    #[must_use]
     pub fn models_with(&self, stored: &StoredFacts) -> Vec<KnownModel> {
         let mut models = self.models();
         models.retain(|model| !stored.models.contains_key(&model.name));
@@ -188,7 +178,6 @@ impl Service {
     }
 
     /// A model by its name, also a retired one.
-    #[must_use]
     pub fn find(&self, name: &str) -> Option<KnownModel> {
         Some(known(name, &self.entry(name, "")?))
     }
@@ -243,7 +232,6 @@ impl Service {
 }
 
 /// The entries that price a provider's model; `None` if its price is typed. A single model has at most one, named `*`.
-#[must_use]
 pub fn stored_entries(model: &Model) -> Option<Vec<KnownModel>> {
     let stored = model.stored_facts();
     let is_typed = model.price.is_some() && stored.is_none_or(|stored| !stored.fills("price"));

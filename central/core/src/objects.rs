@@ -34,7 +34,6 @@ pub fn id_in(kind: ObjectKind, fields: &Map<String, Value>) -> Result<ObjectId, 
 }
 
 /// The file that defines only object `id`. JSON is valid YAML, once its control characters are escaped.
-#[must_use]
 pub fn file(kind: ObjectKind, id: &ObjectId, fields: Map<String, Value>) -> SourceFile {
     let object = Value::Object(fields).to_string();
     SourceFile {
@@ -44,13 +43,11 @@ pub fn file(kind: ObjectKind, id: &ObjectId, fields: Map<String, Value>) -> Sour
 }
 
 /// An object's name, which [`ObjectKind::id`] parses.
-#[must_use]
 pub fn name_of(id: &ObjectId) -> String {
     id.to_string().split_once(' ').map(|(_kind, name)| name.to_owned()).unwrap_or_default()
 }
 
 /// An object in the file format, as far as a caller with `reach` may see it.
-#[must_use]
 pub fn export(catalog: &Catalog, reach: &Reach, id: &ObjectId) -> Option<Value> {
     let catalog = &crate::plan::with_copy(catalog, id);
     let object = catalog.object(id).filter(|object| !accounts::is_limit(object))?;
@@ -59,7 +56,6 @@ pub fn export(catalog: &Catalog, reach: &Reach, id: &ObjectId) -> Option<Value> 
 
 /// The fields of an object after a JSON Merge Patch (RFC 7396). Secrets that the patch does not name are left out, which
 /// keeps them.
-#[must_use]
 pub fn patched(
     catalog: &Catalog,
     reach: &Reach,

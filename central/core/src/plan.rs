@@ -126,7 +126,6 @@ pub struct PlanContext {
 
 /// Plans applying `parsed` to `current`. With `prune`, objects that no file mentions are removed, unless the API owns
 /// them.
-#[must_use]
 pub fn resolve(
     current: &Catalog,
     mut parsed: ParsedConfig,
@@ -429,7 +428,6 @@ fn flatten(path: String, value: &Value, flat: &mut BTreeMap<String, String>) {
 
 impl ChangePlan {
     /// Whether nothing would change.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.steps.is_empty() && self.credentials.is_empty()
     }

@@ -25,19 +25,16 @@ const ERA_SHIFT: u32 = 20;
 
 /// The era that follows `previous`. It is the Unix time in seconds where that is higher, so that two restores of one backup
 /// get different eras.
-#[must_use]
 pub fn next_era(previous: Era, at: WallMs) -> Era {
     Era(previous.0.saturating_add(1).max(u32::try_from(at.as_millis() / 1_000).unwrap_or_default()))
 }
 
 /// The first Raft term, and the first budget ID, of an era.
-#[must_use]
 pub fn first_term(era: Era) -> u64 {
     u64::from(era.0) << ERA_SHIFT
 }
 
 /// The last era whose first term is not above `term`.
-#[must_use]
 pub fn era_of_term(term: u64) -> Era {
     Era(u32::try_from(term >> ERA_SHIFT).unwrap_or(u32::MAX))
 }
@@ -108,7 +105,6 @@ pub struct EdgeKeys {
 impl EdgeKeys {
     /// The secrets that must be revoked and are not in `known`: those that the edge has as revoked, and those that lost
     /// changes removed or replaced. The edge cannot tell whether such a secret was revoked first.
-    #[must_use]
     pub fn lost_revocations(
         &self,
         history: &EpochHistory,

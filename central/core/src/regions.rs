@@ -47,7 +47,6 @@ pub enum LatchCause {
 
 impl LatchCause {
     /// The name in the API and logs.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Operator => "operator",
@@ -129,7 +128,6 @@ pub enum SteerCommand {
 
 impl RegionsState {
     /// The plan for the edges of a region.
-    #[must_use]
     pub fn table(&self, region: &RegionName) -> TrafficTable {
         let rows =
             self.ids.region(region).and_then(|site| self.plan.rows.get(&site)).cloned().unwrap_or_default();
@@ -143,7 +141,6 @@ impl RegionsState {
     }
 
     /// The metadata that an edge receives with its plan.
-    #[must_use]
     pub fn notice(&self, edge: &Name, region: &RegionName) -> PlanMetadata {
         let goal = self.placement.goals.get(region).filter(|goal| goal.edge == *edge);
         PlanMetadata {
@@ -343,7 +340,6 @@ impl PlacementState {
 }
 
 /// Whether the target of a latch exists in `catalog`.
-#[must_use]
 pub fn is_served(catalog: &Catalog, latch: &Latch) -> bool {
     catalog.models.get(&latch.model).is_some_and(|model| match &latch.site {
         SiteName::Provider(provider) => model.provider.as_ref() == Some(provider) && latch.replica.is_none(),

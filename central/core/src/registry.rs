@@ -57,7 +57,6 @@ pub struct EdgeExpiry {
 
 impl EdgeNode {
     /// Whether it expired without having shut down.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         self.expiry.is_some_and(|expiry| expiry.was_listed)
     }
@@ -65,7 +64,6 @@ impl EdgeNode {
 
 impl NodeRegistry {
     /// Every node, central ones first, each group in the order of its key. Edges that left are not listed.
-    #[must_use]
     pub fn nodes(&self) -> Vec<NodeAddr> {
         let present = self.edges.iter().filter(|(_name, edge)| !edge.left);
         let edges = present.map(|(name, edge)| NodeAddr {

@@ -88,7 +88,6 @@ pub enum MemberStep {
 }
 
 /// Chooses a step after which a majority of the voters still runs, and will to the end of the removal.
-#[must_use]
 pub fn next_step(members: &[MemberCondition], leader: Option<NodeId>) -> MemberStep {
     let leaving = members.iter().filter(|member| member.is_leaving);
     let Some(first) = leaving.clone().min_by_key(|member| member.is_reachable) else {
@@ -113,7 +112,6 @@ pub fn next_step(members: &[MemberCondition], leader: Option<NodeId>) -> MemberS
 }
 
 /// Describes some calls that only `region` can serve, if the `remaining` regions are the others with nodes.
-#[must_use]
 pub fn stranded_calls(
     catalog: &Catalog,
     region: &RegionName,

@@ -69,19 +69,16 @@ pub enum RolloutPhase {
 
 impl RolloutPhase {
     /// Whether the arms are compared.
-    #[must_use]
     pub const fn is_judged(self) -> bool {
         matches!(self, Self::Running | Self::Paused)
     }
 
     /// Whether the rollout affects routing.
-    #[must_use]
     pub const fn is_live(self) -> bool {
         !matches!(self, Self::Finished | Self::Aborted)
     }
 
     /// The name in the admin API.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -155,7 +152,6 @@ impl RolloutChange {
 
 impl RolloutSpec {
     /// The first setting that is out of range, with the fix.
-    #[must_use]
     pub fn setting_error(&self) -> Option<String> {
         let Self { steps, tenants, checks, .. } = self;
         let rules = [
@@ -184,7 +180,6 @@ impl RolloutSpec {
 
 impl RolloutRecord {
     /// The form in the catalog.
-    #[must_use]
     pub fn published(&self) -> CanaryRollout {
         let RolloutSpec { name, seed, canary, scope, tenants, checks, .. } = self.spec.clone();
         let is_promoted = self.phase == RolloutPhase::Promoted;
@@ -193,13 +188,11 @@ impl RolloutRecord {
     }
 
     /// The share of the next step; `None` after the last.
-    #[must_use]
     pub fn next_share(&self) -> Option<u16> {
         self.spec.steps.iter().copied().find(|share| *share > self.share)
     }
 
     /// A change to `phase` that keeps the share, and is valid only in the present period and phase.
-    #[must_use]
     pub fn change_to(&self, phase: RolloutPhase, by: &str, note: String) -> RolloutChange {
         let name = self.spec.name.clone();
         let seed = self.spec.seed;
@@ -230,7 +223,6 @@ impl RolloutRecord {
 }
 
 /// Formats a share, given in hundredths of a percent, such as `2.5 %`.
-#[must_use]
 pub fn percent(share: u16) -> String {
     let digits = format!("{}.{:02}", share / 100, share % 100);
     format!("{} %", digits.trim_end_matches('0').trim_end_matches('.'))

@@ -18,7 +18,6 @@ pub struct Shipment {
 
 impl Shipment {
     /// Whether any receipts are in flight.
-    #[must_use]
     pub const fn is_in_flight(&self) -> bool {
         self.after < self.upto
     }

@@ -294,73 +294,61 @@ impl ReplicatedState {
     }
 
     /// The plan, orders and placement.
-    #[must_use]
     pub fn regions(&self) -> Arc<RegionsState> {
         Arc::clone(&self.regions)
     }
 
     /// The log clock at the last entry that advanced it.
-    #[must_use]
     pub fn clock(&self) -> LogMs {
         self.ledger.clock().max(self.claims.clock())
     }
 
     /// The current configuration.
-    #[must_use]
     pub fn catalog(&self) -> &Catalog {
         &self.catalog
     }
 
     /// A shared handle to the current configuration.
-    #[must_use]
     pub fn shared_catalog(&self) -> Arc<Catalog> {
         Arc::clone(self.catalog.shared())
     }
 
     /// The current configuration with its indexes.
-    #[must_use]
     pub const fn indexed_catalog(&self) -> &IndexedCatalog {
         &self.catalog
     }
 
     /// The current epoch.
-    #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.catalog.epoch
     }
 
     /// Log position of the last configuration change.
-    #[must_use]
     pub const fn catalog_stamp(&self) -> Stamp {
         self.catalog_stamp
     }
 
     /// Log position of the last change to the list of nodes.
-    #[must_use]
     pub const fn nodes_stamp(&self) -> Stamp {
         self.nodes_stamp
     }
 
     /// The newer of the configuration's and the node list's stamps.
-    #[must_use]
     pub fn newest_stamp(&self) -> Stamp {
         self.catalog_stamp.max(self.nodes_stamp)
     }
 
     /// Every node of the mesh.
-    #[must_use]
     pub fn nodes(&self) -> Vec<NodeAddr> {
         self.registry.nodes()
     }
 
     /// The era, which rises with each restore from a backup.
-    #[must_use]
     pub const fn era(&self) -> Era {
         self.era
     }
 
     /// The format level of messages and log entries in this mesh.
-    #[must_use]
     pub fn level(&self) -> u16 {
         self.level.max(FIRST_LEVEL)
     }
@@ -371,56 +359,47 @@ impl ReplicatedState {
     }
 
     /// Whether the mesh's format level has `feature`.
-    #[must_use]
     pub fn supports(&self, feature: Feature) -> bool {
         feature.exists_at(self.level())
     }
 
     /// The retained epochs.
-    #[must_use]
     pub const fn history(&self) -> &EpochHistory {
         &self.history
     }
 
     /// The node registry.
-    #[must_use]
     pub const fn registry(&self) -> &NodeRegistry {
         &self.registry
     }
 
     /// The sealed credentials of provider keys and replicas.
-    #[must_use]
     pub const fn credentials(&self) -> &BTreeMap<CredentialId, SealedSecret> {
         &self.credentials
     }
 
     /// The budget ledger.
-    #[must_use]
     pub const fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
     /// The usage totals.
-    #[must_use]
     pub const fn usage(&self) -> &UsageTotals {
         &self.usage
     }
 
     /// Progress of the receipt export to an external store.
-    #[must_use]
     pub const fn shipment(&self) -> Shipment {
         self.shipment
     }
 
     /// The state of webhooks, the Kafka export and the display currency.
-    #[must_use]
     pub const fn events(&self) -> &crate::events::EventState {
         &self.events
     }
 
     /// Changes since an edge's configuration, epoch by epoch; `None` when it needs a full snapshot. Those outside epochs
     /// are in [`crate::keys::KeyRecords::changed_since`].
-    #[must_use]
     pub fn delta(&self, have: Stamp, epoch: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         let ours = have.era == self.era && have <= self.catalog_stamp && epoch <= self.catalog.epoch;
         if ours { self.history.since(epoch) } else { None }
@@ -438,7 +417,6 @@ impl ReplicatedState {
     }
 
     /// The ACME account and the listener certificates.
-    #[must_use]
     pub fn acme(&self) -> Arc<AcmeState> {
         Arc::clone(&self.acme)
     }
@@ -473,7 +451,6 @@ impl ReplicatedState {
     }
 
     /// The console's links and sessions.
-    #[must_use]
     pub const fn console_sessions(&self) -> &ConsoleSessions {
         &self.console_sessions
     }
@@ -484,7 +461,6 @@ impl ReplicatedState {
     }
 
     /// The admin API's tokens.
-    #[must_use]
     pub const fn admin_tokens(&self) -> &AdminTokens {
         &self.admin_tokens
     }
@@ -506,7 +482,6 @@ impl ReplicatedState {
     }
 
     /// Whether an operator's certificate must be refused, because it has no role binding and a restore may have lost one.
-    #[must_use]
     pub fn may_have_lost_binding(&self, operator: &Name, issued: WallMs) -> bool {
         self.identities.lost_periods.iter().any(|(since, until)| (*since..*until).contains(&issued))
             && !self.identities.confirmed_admins.contains(operator)

@@ -38,13 +38,11 @@ pub struct FeedReadings(BTreeMap<Name, FeedReading>);
 
 impl FeedReadings {
     /// The latest reading of a provider's `feed`; `None` if there is none with these settings.
-    #[must_use]
     pub fn get(&self, provider: &Name, feed: &StatusFeed) -> Option<&FeedReading> {
         self.0.get(provider).filter(|reading| is_same_source(&reading.feed, feed))
     }
 
     /// The reading to propose after a poll at `now`; `None` if nothing changed.
-    #[must_use]
     pub fn after_poll(
         &self,
         provider: &Name,

@@ -28,13 +28,11 @@ struct UsedName {
 
 impl UsedNames {
     /// The log entry from which records that have only this name are those of its present tenant.
-    #[must_use]
     pub fn held_since(&self, name: &str) -> Revision {
         self.0.get(name).map(|used| used.created).unwrap_or_default()
     }
 
     /// Whether a tenant with this id has left the configuration, rather than being lost by a restore.
-    #[must_use]
     pub fn has_ended(&self, id: &TenantId) -> bool {
         self.0.get(&id.name).is_some_and(|used| id.generation < used.next_generation)
     }

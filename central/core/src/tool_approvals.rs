@@ -59,7 +59,6 @@ impl ApprovalChange {
     }
 
     /// The note of the epoch.
-    #[must_use]
     pub fn note(&self) -> String {
         let verb = if self.tools.values().all(Option::is_none) { "revoke" } else { "approve" };
         let plural = if self.tools.len() == 1 { "" } else { "s" };

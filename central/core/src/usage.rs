@@ -22,7 +22,6 @@ pub struct UsageKey {
 }
 
 impl UsageKey {
-    #[must_use]
     pub fn of(receipt: &Receipt) -> Self {
         Self {
             tenant: receipt.tenant_id(),

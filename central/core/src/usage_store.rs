@@ -84,7 +84,6 @@ pub struct StagedBatch {
 
 impl StagedBatch {
     /// Sums a batch. Returns `None` if it has a crash receipt, which the ledger retains whole.
-    #[must_use]
     pub fn of(era: Era, edge: &Name, batch: &ReceiptBatch) -> Option<Self> {
         let mut charges = BTreeMap::new();
         for one in &batch.receipts {
@@ -147,7 +146,6 @@ pub fn key_totals<'a>(receipts: impl Iterator<Item = &'a Receipt>) -> Vec<(u64, 
 }
 
 /// Whether a provider bills a request that had no price. A self-hosted model needs none.
-#[must_use]
 pub const fn lacks_provider_price(receipt: &Receipt) -> bool {
     receipt.routing.unpriced && receipt.provider.is_some()
 }
@@ -175,7 +173,6 @@ pub struct StagedRange {
 
 impl StagedRange {
     /// The position of the last in the log.
-    #[must_use]
     pub const fn last_place(&self) -> u64 {
         self.place.saturating_add(self.spool.count).saturating_sub(1)
     }
@@ -217,7 +214,6 @@ pub struct UsageStoreState {
 
 impl UsageStoreState {
     /// Whether a node should stage receipts. It leaves room for the batches that others are staging.
-    #[must_use]
     pub fn takes_staged(&self) -> bool {
         self.progress.phase == StorePhase::ClickHouse && self.staged.len() < MAX_STAGED_RANGES / 2
     }

@@ -46,7 +46,6 @@ pub struct VerificationRun {
 
 impl VerificationRun {
     /// Summarizes an edge's report.
-    #[must_use]
     pub fn new(model: ModelName, fingerprint: ModelFingerprint, report: &VerificationReport) -> Self {
         let with = |status| report.checks.iter().filter(move |check| check.status == status);
         let problems = with(CheckStatus::Fail).chain(with(CheckStatus::Inconclusive));
@@ -77,7 +76,6 @@ pub struct VerificationRecords(SharedMap<ModelName, VerificationRecord>);
 
 impl VerificationRecords {
     /// The history of a model; `None` if it was never verified.
-    #[must_use]
     pub fn get(&self, model: &ModelName) -> Option<&VerificationRecord> {
         self.0.get(model)
     }
@@ -142,7 +140,6 @@ impl VerificationRecords {
     }
 
     /// The time at which central next verifies `model` by itself; `None` if it never does.
-    #[must_use]
     pub fn due(&self, model: &Model, catalog: &Catalog) -> Option<WallMs> {
         let policy = &model.policy.verification;
         let has_upstream =

@@ -258,7 +258,6 @@ impl ParsedConfig {
     }
 
     /// Locates a consistency problem in the files.
-    #[must_use]
     pub fn locate(&self, problem: &CatalogProblem) -> SettingError {
         let Some(origin) = self.origins.get(&problem.object) else {
             let field = format!("{}: {}", problem.object, problem.field);

@@ -42,7 +42,6 @@ pub(crate) fn build_problem(
 }
 
 /// The lowest mean round-trip time at which a pool serves as much of its demand as it can: a bound for any policy.
-#[must_use]
 pub fn least_mean_rtt(pool: &PoolConditions, rtts: &RoundTrips) -> Duration {
     let mut problem = TransportProblem::new(
         pool.supplies.values().map(|supply| vec![(supply.capacity.into(), 0)]),

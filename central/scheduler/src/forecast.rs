@@ -69,7 +69,6 @@ impl DemandForecast {
 
     /// The expected rate at the future time `at`. Until that time of day has been observed, this is the last observed
     /// rate.
-    #[must_use]
     pub fn expected(&self, at: WallMs) -> u32 {
         round(self.mean(at.as_millis() / STEP_MS))
     }
@@ -77,7 +76,6 @@ impl DemandForecast {
     /// The rate to provision for from `at` over `span` (at most a week): the highest expected rate plus a margin,
     /// learned so that 95 % of rates an hour ahead stay below it. With a span longer than a model's load time, replicas
     /// start before the peak.
-    #[must_use]
     pub fn peak(&self, at: WallMs, span: Duration) -> u32 {
         let first = at.as_millis() / STEP_MS;
         let steps = first..=(at.plus(span).as_millis() / STEP_MS).min(first + WEEK);
@@ -85,7 +83,6 @@ impl DemandForecast {
     }
 
     /// Whether the time of day of `at` has been observed.
-    #[must_use]
     pub fn has_pattern(&self, at: WallMs) -> bool {
         self.pattern(at.as_millis() / STEP_MS).is_some()
     }

@@ -82,7 +82,6 @@ struct EdgeObservation {
 impl MeshMonitor {
     /// Creates a new leader's view, which inherits the last plan's down regions. Collect reports for one round before
     /// planning.
-    #[must_use]
     pub const fn new(down: SiteSet, now: Mono) -> Self {
         Self { started: now, reported: BTreeMap::new(), loads: BTreeMap::new(), edges: BTreeMap::new(), down }
     }
@@ -144,7 +143,6 @@ impl MeshMonitor {
     }
 
     /// Returns the planner's inputs.
-    #[must_use]
     pub fn conditions(&self, layout: &MeshLayout, now: Mono) -> MeshConditions {
         let mut conditions =
             MeshConditions { pools: BTreeMap::new(), rtts: layout.rtts.clone(), down: self.down };

@@ -54,7 +54,6 @@ impl SiteOrders {
     }
 
     /// The orders that still have an effect.
-    #[must_use]
     pub fn in_force(&self, at: WallMs) -> BTreeMap<Site, TrafficOrder> {
         self.0.iter().filter(|(_, order)| !order.is_over(at)).map(|(site, order)| (*site, *order)).collect()
     }

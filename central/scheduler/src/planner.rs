@@ -54,7 +54,6 @@ pub struct RoutingPlan {
 
 impl RoutingPlan {
     /// The table for the edges of `origin`, once the plan is committed at `stamp`.
-    #[must_use]
     pub fn table(&self, origin: Site, stamp: Stamp) -> TrafficTable {
         let rows = self.rows.get(&origin).cloned().unwrap_or_default();
         TrafficTable { stamp, at: self.at, rows, down: self.down, orders: self.orders.clone() }
@@ -107,7 +106,6 @@ impl Default for Planner {
 impl Planner {
     /// Computes the plan after `last`; `None` if `last` is still good. Call it every 5 s, and when the down regions or
     /// the orders change.
-    #[must_use]
     pub fn plan(
         mut self,
         last: &RoutingPlan,
@@ -152,7 +150,6 @@ impl Planner {
 
 impl PoolConditions {
     /// The pool's spare capacity without the sites that are down or drained by an order.
-    #[must_use]
     pub fn headroom(&self, down: SiteSet, orders: &SiteOrders, at: WallMs) -> Headroom {
         Headroom::of(&available(self, down, orders, at))
     }

@@ -75,7 +75,6 @@ pub struct CreateKeyRequest {
 
 impl CreateKeyRequest {
     /// A request without any optional field.
-    #[must_use]
     pub const fn new(name: Name, tenant: TenantName) -> Self {
         Self {
             name,
@@ -204,7 +203,6 @@ impl KeyState {
     pub const ALL: [Self; 4] = [Self::Active, Self::Expired, Self::Revoked, Self::Paused];
 
     /// The name in requests and responses.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",

@@ -72,7 +72,6 @@ pub enum McpToolState {
 
 impl McpToolState {
     /// The name in the API.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Approved => "approved",

@@ -16,14 +16,12 @@ const COLUMNS: &str = "calls,attempts,estimated,input,cached_input,output,cost,c
 
 impl UsageReport {
     /// The start and the end of the period in RFC 3339, in the report's zone; empty if unbounded.
-    #[must_use]
     pub fn local_period(&self) -> [String; 2] {
         let zone = central_core::yaml::time_zone(&self.time_zone).unwrap_or_default();
         [self.since, self.until].map(|at| at.and_then(|at| local_time(at, &zone)).unwrap_or_default())
     }
 
     /// The heading and one line for each row (RFC 4180, but with LF line endings).
-    #[must_use]
     pub fn csv(&self) -> String {
         let text = |value: &str| csv_cell(&escape_controls(value), true);
         let mut heading: Vec<String> = self.by.iter().map(|by| text(&by.to_string())).collect();
@@ -52,13 +50,11 @@ impl UsageReport {
 
 impl UsageGroup {
     /// The calls that did not fail.
-    #[must_use]
     pub const fn requests(&self) -> u64 {
         self.total.calls.saturating_sub(self.failed)
     }
 
     /// The value of a dimension, with a person's name in place of the hash; empty if it is absent.
-    #[must_use]
     pub fn shown_value(&self, dimension: Dimension) -> &str {
         let person = self.person.as_deref().filter(|_name| dimension == Dimension::User);
         person.or_else(|| self.values.get(&dimension)?.as_deref()).unwrap_or_default()
@@ -79,7 +75,6 @@ const fn sign(amount: i64) -> &'static str {
 }
 
 /// Nano-dollars as an exact decimal number of dollars.
-#[must_use]
 pub fn csv_dollars(nanos: i64) -> String {
     format!("{}{}", sign(nanos), decimal::text(NanoUsd(nanos.unsigned_abs())))
 }
@@ -95,7 +90,6 @@ fn convert(cost: i64, currency: &Currency) -> String {
 
 /// Puts an apostrophe before text that a spreadsheet would evaluate, and quotes separators. Some locales split at
 /// semicolons and evaluate the full-width signs. A signed number stays as it is, unless the column `is_text`.
-#[must_use]
 pub fn csv_cell(cell: &str, is_text: bool) -> String {
     let is_formula = cell.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
     let mark = if is_formula && (is_text || !is_signed_number(cell)) { "'" } else { "" };

@@ -74,7 +74,6 @@ pub struct AcceptGapsRequest {
 
 impl StorageResponse {
     /// The distinct gaps in one state, in order.
-    #[must_use]
     pub fn gaps(&self, state: GapState) -> Vec<&GapRow> {
         let all = self.members.iter().flat_map(|member| &member.gaps);
         let mut gaps: Vec<&GapRow> = all.filter(|gap| gap.state == state).collect();

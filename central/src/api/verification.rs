@@ -65,7 +65,6 @@ impl From<CheckResult> for CheckRow {
 }
 
 /// A status as reports and metrics name it.
-#[must_use]
 pub const fn status_name(status: CheckStatus) -> &'static str {
     match status {
         CheckStatus::Skipped => "skipped",

@@ -54,7 +54,6 @@ pub struct RestoreTarget {
 
 impl RestoreTarget {
     /// A target without any option.
-    #[must_use]
     pub const fn new(data: PathBuf, id: NodeId, node: NodeAddr) -> Self {
         Self {
             data,

@@ -32,13 +32,11 @@ pub struct VerifiedBackup {
 
 impl VerifiedBackup {
     /// Whether the backup lists the objects that the files of `portolan serve` defined.
-    #[must_use]
     pub fn lists_applied_objects(&self) -> bool {
         !self.applied.is_empty()
     }
 
     /// The member of central that had this name when the backup was taken.
-    #[must_use]
     pub fn member(&self, name: &Name) -> Option<&NodeAddr> {
         self.state.registry().members.values().find(|member| member.name == *name)
     }

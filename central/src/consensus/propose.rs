@@ -74,7 +74,6 @@ pub enum ProposeError {
 
 impl ProposeError {
     /// Whether the command certainly had no effect, so that it is safe to retry.
-    #[must_use]
     pub const fn is_certain(&self) -> bool {
         !matches!(self, Self::Unknown(_))
     }

@@ -52,7 +52,6 @@ pub(crate) struct AppliedState {
 
 impl super::Consensus {
     /// The size of the entries that this process has applied, in bytes.
-    #[must_use]
     pub fn applied_bytes(&self) -> u64 {
         self.shared.current.lock().log_bytes
     }

@@ -42,7 +42,6 @@ pub struct RaftStatus {
 
 impl Consensus {
     /// Returns this member's current status.
-    #[must_use]
     pub fn status(&self) -> RaftStatus {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
@@ -70,7 +69,6 @@ impl Consensus {
 
     /// Whether this member's log shows that it is being removed or was removed. It may never receive the entry that
     /// completes its removal.
-    #[must_use]
     pub fn is_leaving(&self) -> bool {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
@@ -81,7 +79,6 @@ impl Consensus {
     }
 
     /// Whether this node believes that it is the leader.
-    #[must_use]
     pub fn is_leader(&self) -> bool {
         self.current_leader().map(NodeId) == Some(self.shared.options.id)
     }

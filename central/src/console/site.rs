@@ -36,7 +36,6 @@ impl ConsoleUrl {
     }
 
     /// Whether browsers use HTTPS.
-    #[must_use]
     pub fn is_secure(&self) -> bool {
         self.origin.starts_with("https://")
     }

@@ -15,7 +15,6 @@ const MAX_NAME_BYTES: usize = 64;
 pub struct AttributeName([u8; MAX_NAME_BYTES]);
 
 impl AttributeName {
-    #[must_use]
     pub fn as_str(&self) -> &str {
         let bytes = self.0.split(|byte| *byte == 0).next().unwrap_or_default();
         str::from_utf8(bytes).unwrap_or_default()
@@ -47,19 +46,16 @@ impl fmt::Debug for AttributeName {
 
 impl Dimension {
     /// Whether the dimension's column holds a set, with one item on each line.
-    #[must_use]
     pub const fn is_in_set(self) -> bool {
         matches!(self, Self::Tag | Self::NamedTag(_) | Self::Label(_))
     }
 
     /// Whether the dimension's values come from the request's tags.
-    #[must_use]
     pub const fn is_tag(self) -> bool {
         matches!(self, Self::Tag | Self::NamedTag(_))
     }
 
     /// The stored column that has the dimension's value.
-    #[must_use]
     pub const fn column(self) -> &'static str {
         match self {
             Self::Tag | Self::NamedTag(_) => "tags",
@@ -69,7 +65,6 @@ impl Dimension {
     }
 
     /// The start of the item that has the value of a label or a named tag.
-    #[must_use]
     pub fn item_prefix(self) -> Option<String> {
         self.name_and_separator().map(|(name, separator)| format!("{name}{separator}"))
     }

@@ -14,25 +14,21 @@ pub struct RevisionRange {
 
 impl RevisionRange {
     /// Creates the range (`after`, `upto`].
-    #[must_use]
     pub const fn new(after: Revision, upto: Revision) -> Self {
         Self { after, upto }
     }
 
     /// Whether the range contains the entry.
-    #[must_use]
     pub fn contains(&self, revision: Revision) -> bool {
         self.after < revision && revision <= self.upto
     }
 
     /// The number of entries.
-    #[must_use]
     pub const fn entries(&self) -> u64 {
         self.upto.0.saturating_sub(self.after.0)
     }
 
     /// Whether the range contains all of `other`.
-    #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         self.after <= other.after && other.upto <= self.upto
     }

@@ -108,13 +108,11 @@ impl Dimension {
     ];
 
     /// Whether the dimension is a period of time.
-    #[must_use]
     pub const fn is_time(self) -> bool {
         matches!(self, Self::Minute | Self::Hour | Self::Day | Self::Week | Self::Month)
     }
 
     /// All values of a dimension that has a fixed set of them.
-    #[must_use]
     pub fn fixed_values(self) -> Option<Vec<&'static str>> {
         match self {
             Self::Kind => Some(KINDS.map(kind).into_iter().chain([CORRECTION_KIND]).collect()),
@@ -126,7 +124,6 @@ impl Dimension {
     }
 
     /// The dimension's name in the admin API, without the name of a label or tag, which `Display` adds.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Tenant => "tenant",
@@ -193,7 +190,6 @@ pub(crate) const COUNT: usize = 22;
 
 impl Dimensions {
     /// Extracts a receipt's dimensions.
-    #[must_use]
     pub fn of(receipt: &Receipt) -> Self {
         let saved = receipt.routing.saved.map(|_amount| NanoUsd(0));
         // No provider bills a cache hit, so none is counted in a provider's usage.
@@ -230,12 +226,10 @@ impl Dimensions {
         self
     }
 
-    #[must_use]
     pub const fn tenant(&self) -> &TenantId {
         &self.tenant
     }
 
-    #[must_use]
     pub const fn attributes(&self) -> &Attributes {
         &self.routing.attributes
     }
@@ -309,7 +303,6 @@ impl Dimensions {
     }
 
     /// The dimension's first value. Empty if it is absent, and for time and the end user, which are not stored here.
-    #[must_use]
     pub fn text(&self, dimension: Dimension) -> &str {
         self.values(dimension).next().unwrap_or_default()
     }
@@ -323,13 +316,11 @@ impl Dimensions {
     }
 
     /// Whether `value` is among the dimension's values.
-    #[must_use]
     pub fn has(&self, dimension: Dimension, value: &str) -> bool {
         self.values(dimension).any(|one| one == value)
     }
 
     /// The text of the dimension's column.
-    #[must_use]
     pub fn stored(&self, dimension: Dimension) -> &str {
         match dimension {
             Dimension::Tenant => self.tenant.name.as_str(),

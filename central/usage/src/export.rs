@@ -121,13 +121,11 @@ impl UsageReader {
 }
 
 /// The log entry that contains a position.
-#[must_use]
 pub fn entry(place: u64) -> Revision {
     entry_of(to_sql_int(place))
 }
 
 /// The last position of a log entry.
-#[must_use]
 pub fn last_position(of: Revision) -> u64 {
     last_place(of).unsigned_abs()
 }

@@ -32,7 +32,6 @@ pub struct ReceiptGap {
 
 impl ReceiptGap {
     /// Whether requests of the period may be in the gap.
-    #[must_use]
     pub fn affects(&self, (since, until): TimeRange) -> bool {
         until.is_none_or(|until| self.since < until)
             && since.zip(self.until).is_none_or(|(since, end)| since <= end)

@@ -58,7 +58,6 @@ pub struct GroupTotal {
 
 impl UsageQuery {
     /// The number of a minute, hour or local day since the Unix epoch. A week or month has that of its first day.
-    #[must_use]
     pub fn period_number(&self, period: Dimension, at_ms: u64) -> u64 {
         let start = |window: Window| {
             let local = WallMs::from_millis(self.zone.local(at_ms));
@@ -74,7 +73,6 @@ impl UsageQuery {
     }
 
     /// Whether tags decide the groups or what counts.
-    #[must_use]
     pub fn uses_tags(&self) -> bool {
         self.by.iter().any(|by| by.is_tag()) || self.filter.uses_tags()
     }

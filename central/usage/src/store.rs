@@ -78,19 +78,16 @@ impl UsageStore {
     }
 
     /// The last log entry that this store knows of.
-    #[must_use]
     pub const fn head(&self) -> Revision {
         self.coverage.head
     }
 
     /// Entries up to the head whose receipts this store lacks, in order.
-    #[must_use]
     pub fn missing(&self) -> &[RevisionRange] {
         &self.coverage.missing
     }
 
     /// Receipts of entries up to this one are pruned; their sums are retained.
-    #[must_use]
     pub const fn pruned(&self) -> Revision {
         self.pruned
     }
@@ -150,7 +147,6 @@ impl UsageStore {
     }
 
     /// The store's own connection, for queries.
-    #[must_use]
     pub const fn view(&self) -> &UsageReader {
         &self.connection
     }

@@ -54,7 +54,6 @@ const MAX_SUM: u64 = i64::MAX.unsigned_abs();
 
 impl ReceiptTotal {
     /// The usage of one receipt.
-    #[must_use]
     pub fn of(receipt: &Receipt) -> Self {
         Self {
             calls: is_call(receipt.kind).into(),

@@ -88,7 +88,6 @@ impl DemoServer {
     }
 
     /// The bound address.
-    #[must_use]
     pub const fn addr(&self) -> SocketAddr {
         self.addr
     }

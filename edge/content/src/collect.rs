@@ -50,7 +50,6 @@ struct Entry {
 
 impl TextCollector {
     /// Creates a collector that keeps at most `max_bytes` of text, counted before redaction.
-    #[must_use]
     pub const fn new(max_bytes: usize) -> Self {
         let store = TextStore {
             entries: Vec::new(),
@@ -94,7 +93,6 @@ impl TextCollector {
 
     /// Applies `redact` to the texts. A text ends before a blocked value, and an incomplete one also loses the tail that
     /// could be the start of a value.
-    #[must_use]
     pub fn finish(self, redact: &[RuleSet]) -> CollectedTexts {
         let mut scanner = RuleScanner::new(redact.to_vec());
         let mut collected = CollectedTexts { texts: Vec::new(), is_truncated: self.store.is_truncated };

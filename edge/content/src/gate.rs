@@ -58,7 +58,6 @@ struct EventBuffer {
 
 impl StreamGate {
     /// Creates a gate. `max_bytes` limits the buffered events together with the stream's text so far.
-    #[must_use]
     pub fn new(format: ClientFormat, mode: GateMode, max_bytes: usize) -> Self {
         let buffer = EventBuffer {
             recorder: EventRewriter::new(format),
@@ -102,7 +101,6 @@ impl StreamGate {
     }
 
     /// Whether a window is full or the input has ended.
-    #[must_use]
     pub fn is_due(&self) -> bool {
         match self.mode {
             GateMode::Whole => self.is_finished,
@@ -111,13 +109,11 @@ impl StreamGate {
     }
 
     /// The texts that have not been released, in the form of [`list_texts`](crate::list_texts).
-    #[must_use]
     pub fn texts(&self) -> Vec<Text> {
         self.listing().texts
     }
 
     /// [`Self::texts`] with the calls and media that have not been released.
-    #[must_use]
     pub fn listing(&self) -> Listing {
         self.buffer.texts.list()
     }

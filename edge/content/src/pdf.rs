@@ -75,7 +75,6 @@ struct Source<'a> {
 
 impl DocumentReader {
     /// A reader that may keep texts, or defer the work.
-    #[must_use]
     pub fn new(read: impl Fn(&str) -> Result<Arc<PdfText>> + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(read)))
     }

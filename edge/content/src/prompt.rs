@@ -76,7 +76,6 @@ pub fn prefix_completion_prompt(root: Value<'_>, prompt: &str) -> Result<Edits, 
 
 /// Removes `prompt` from the `instructions` that a response of the Responses API repeats. Instructions that do not begin
 /// with it, such as those of an earlier version, become null. Returns `None` if the body has no instructions.
-#[must_use]
 pub fn hide_system_prompt(body: &Bytes, prompt: &str) -> Option<Bytes> {
     let mut edits = Edits::default();
     hide_in_response(JsonIndex::default().parse(body).ok()?, prompt, &mut edits);

@@ -64,7 +64,6 @@ pub fn mask_known_values(kind: BodyKind, json: &IndexedJson, placeholders: &Plac
 
 impl StreamRestorer {
     /// Begins a stream.
-    #[must_use]
     pub fn new(format: ClientFormat, placeholders: Arc<Placeholders>) -> Self {
         let restorer = Restorer { placeholders, restored_bytes: 0 };
         Self { reader: FrameReader::new(format), rewriter: EventRewriter::new(format), restorer }

@@ -48,7 +48,6 @@ struct Tally {
 
 impl RuleScanner {
     /// Creates a scanner that applies `sets` in order.
-    #[must_use]
     pub fn new(sets: Vec<RuleSet>) -> Self {
         let drops_tokens = sets.iter().any(|set| set.has_action(Action::Mask));
         Self {
@@ -69,19 +68,16 @@ impl RuleScanner {
     }
 
     /// Replaces the default reader of PDFs.
-    #[must_use]
     pub fn reading(self, documents: DocumentReader) -> Self {
         Self { documents, ..self }
     }
 
     /// The place in a request at which the scan ended.
-    #[must_use]
     pub const fn place(&self) -> Place {
         self.place
     }
 
     /// The number of parts that were not read, such as images.
-    #[must_use]
     pub const fn unread_parts(&self) -> u64 {
         self.unread_parts
     }
@@ -95,13 +91,11 @@ impl RuleScanner {
     }
 
     /// The findings of each set so far.
-    #[must_use]
     pub fn findings(&self) -> &[Findings] {
         &self.tally.reported
     }
 
     /// The index of the set that blocked the content, and the name of its rule.
-    #[must_use]
     pub fn blocked_by(&self) -> Option<(usize, &str)> {
         self.findings().iter().enumerate().find_map(|(index, findings)| Some((index, findings.blocked_by()?)))
     }

@@ -152,7 +152,6 @@ pub(crate) trait DeltaEditor: TextEditor {
 
 impl TextKind {
     /// The name in logs.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::System => "system",

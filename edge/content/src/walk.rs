@@ -49,7 +49,6 @@ struct Scope {
 }
 
 /// Whether the responses of an operation can hold text.
-#[must_use]
 pub const fn has_response_text(operation: Operation) -> bool {
     !matches!(
         operation,

@@ -112,7 +112,6 @@ impl CallSize {
 impl CostBound {
     /// Computes the bound of a call at `model`, with the price in effect at `at`. `strict` means that a
     /// budget relies on the bound.
-    #[must_use]
     pub fn of(size: &CallSize, operation: Operation, model: &Model, strict: bool, at: WallMs) -> Self {
         let context = size.context(model);
         let input = input(size, operation, model);
@@ -163,31 +162,26 @@ impl CostBound {
     }
 
     /// The output that the cap allows in a call with one choice.
-    #[must_use]
     pub fn capped_output(&self) -> Option<Tokens> {
         self.output.map(|all| Tokens(all.0.saturating_sub(self.uncapped_reasoning.0)))
     }
 
     /// The version of `model`'s price that the bound was computed with.
-    #[must_use]
     pub fn price<'m>(&self, model: &'m Model) -> Option<&'m PriceVersion> {
         model.price.as_ref()?.at(self.price_from?)
     }
 
     /// Whether `likely` estimates the input that the upstream reports. Hosted tools make it read more.
-    #[must_use]
     pub fn predicts_input(&self) -> bool {
         self.likely_is_complete && self.extras.input_passes(self.input) == 1
     }
 
     /// The tokens that a rate reserves until the call is settled.
-    #[must_use]
     pub fn likely_tokens(&self) -> u64 {
         self.likely.saturating_add(self.likely_output).0
     }
 
     /// The amount that `budget` holds: the [bound](Self::amount), except under a provider's token rate, which is no money.
-    #[must_use]
     pub fn hold(&self, budget: &Budget) -> Option<Amount> {
         // A soft budget serves a model without a price, and counts a cost that its provider reports.
         if budget.mode != BudgetMode::Strict && budget.unit == Unit::NanoUsd && self.price_from.is_none() {
@@ -201,7 +195,6 @@ impl CostBound {
     }
 
     /// The amount that a budget in `unit` must hold; `None` if unbounded.
-    #[must_use]
     pub fn amount(&self, unit: Unit) -> Option<Amount> {
         match unit {
             Unit::Requests => Some(Amount(1)),
@@ -213,7 +206,6 @@ impl CostBound {
     }
 
     /// Explains why [`CostBound::amount`] is `None`.
-    #[must_use]
     pub fn missing_bounds(&self, unit: Unit) -> MissingBounds {
         if self.amount(unit).is_some() {
             return MissingBounds::default();

@@ -34,7 +34,6 @@ pub const BACKLOG_RECEIPTS: usize = 1_024;
 
 /// The time for which receipts accumulate after a batch of `receipts`. Each batch costs the edge a sync and central a
 /// replicated commit, so a busy edge makes fewer and larger ones, and a quiet edge sends each receipt at once.
-#[must_use]
 pub fn batch_interval(receipts: usize) -> Duration {
     let receipts = u32::try_from(receipts).unwrap_or(u32::MAX);
     INTERVAL_PER_RECEIPT.saturating_mul(receipts).clamp(MIN_INTERVAL, MAX_INTERVAL)
@@ -76,7 +75,6 @@ impl DeliveryWindow {
     }
 
     /// The batch that may be sent now, of the receipts before `end`. Only a full batch is worth a stream.
-    #[must_use]
     pub fn next_batch(&self, end: u64) -> Option<NextBatch> {
         let first = self.next;
         let sent = self.next.saturating_sub(self.acked);

@@ -64,19 +64,16 @@ impl Calibration {
     }
 
     /// The likely reported input for an estimate.
-    #[must_use]
     pub fn input(&self, estimated: Tokens) -> Tokens {
         self.input.scale(estimated.0).unwrap_or(estimated)
     }
 
     /// The likely reported output for an estimate of its text.
-    #[must_use]
     pub fn output(&self, estimated: Tokens) -> Tokens {
         self.output.scale(estimated.0).unwrap_or(estimated)
     }
 
     /// The likely output after `elapsed` when none of it was seen; never more than [`max_output`].
-    #[must_use]
     pub fn output_after(&self, elapsed: Duration) -> Tokens {
         let assumed = Tokens(micros(elapsed).saturating_mul(DEFAULT_TOKENS_PER_SECOND).div_ceil(1_000_000));
         self.speed.scale(micros(elapsed)).unwrap_or(assumed).min(max_output(elapsed))

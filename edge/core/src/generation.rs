@@ -10,7 +10,6 @@ use base::Tokens;
 pub const MAX_TOKENS_PER_SECOND: u64 = 2_000;
 
 /// The maximum output tokens of one response after `elapsed`, rounded up.
-#[must_use]
 pub fn max_output(elapsed: Duration) -> Tokens {
     let tokens = elapsed.as_micros().saturating_mul(MAX_TOKENS_PER_SECOND.into()).div_ceil(1_000_000);
     Tokens(u64::try_from(tokens).unwrap_or(u64::MAX))

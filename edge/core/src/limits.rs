@@ -26,7 +26,6 @@ pub enum RateKind {
 
 impl RateKind {
     /// The rate's name in configuration, metrics and records.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::RequestsPerS => "requests_per_s",
@@ -37,7 +36,6 @@ impl RateKind {
     }
 
     /// Whether the rate counts tokens rather than requests.
-    #[must_use]
     pub const fn counts_tokens(self) -> bool {
         matches!(self, Self::TokensPerMin | Self::TokensPerDay)
     }
@@ -86,7 +84,6 @@ pub enum LimitExceeded {
 
 impl LimitExceeded {
     /// When the rate limit allows the request; `None` for a concurrency or stream limit.
-    #[must_use]
     pub const fn until(self) -> Option<Mono> {
         match self {
             Self::Rate(_kind, when) => Some(when),
@@ -96,13 +93,11 @@ impl LimitExceeded {
 
     /// The longer-lasting of two rejections, which is the one to report. A rate limit outlasts a concurrency limit,
     /// because a call in progress may end at any moment.
-    #[must_use]
     pub fn longer(self, other: Self) -> Self {
         if other.until() > self.until() { other } else { self }
     }
 
     /// The shorter-lasting of two rejections.
-    #[must_use]
     pub fn shorter(self, other: Self) -> Self {
         if other.until() < self.until() { other } else { self }
     }
@@ -142,7 +137,6 @@ pub struct Limiter {
 
 impl Limiter {
     /// Creates a limiter with all capacity available.
-    #[must_use]
     pub fn new(limits: Limits) -> Self {
         let rates = RateKind::of(&limits)
             .map(|(kind, limit)| (kind, RateBucket::new(limit, kind.period())))
@@ -150,13 +144,11 @@ impl Limiter {
         Self { subject: None, limits, rates, calls: 0, streams: 0 }
     }
 
-    #[must_use]
     pub const fn limits(&self) -> &Limits {
         &self.limits
     }
 
     /// Whether any limit is set. A limiter without one only counts calls, for a limit that is set later.
-    #[must_use]
     #[inline]
     pub fn has_limits(&self) -> bool {
         !self.rates.is_empty() || self.limits.concurrency.is_some() || self.limits.streams.is_some()
@@ -245,7 +237,6 @@ impl Limiter {
     }
 
     /// Calls and streams in progress.
-    #[must_use]
     pub const fn in_progress(&self) -> (u32, u32) {
         (self.calls, self.streams)
     }

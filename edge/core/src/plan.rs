@@ -62,13 +62,11 @@ pub enum UpstreamPath {
 
 impl UpstreamPath {
     /// Whether the path ends at the model's provider.
-    #[must_use]
     pub const fn is_provider(&self) -> bool {
         matches!(self, Self::Central(_) | Self::Direct)
     }
 
     /// The node that calls the upstream; `None` for this node.
-    #[must_use]
     pub fn node(&self) -> Option<&NodeLink> {
         match self {
             Self::Local | Self::Direct => None,
@@ -77,7 +75,6 @@ impl UpstreamPath {
     }
 
     /// The path's name in metrics and records.
-    #[must_use]
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -133,7 +130,6 @@ pub struct FailoverPlan {
 
 impl FailoverPlan {
     /// Creates the plan for one call. `random` alone determines the order of weighted targets.
-    #[must_use]
     pub fn new(route: Arc<ResolvedRoute>, operation: Operation, random: u64) -> Self {
         Self {
             route,
@@ -159,7 +155,6 @@ impl FailoverPlan {
 
     /// The best attempt that has not failed, if any. `usable` filters the models, for example to those with a bounded
     /// cost under a strict budget.
-    #[must_use]
     pub fn next(&self, links: &NodeLinks, usable: impl Fn(&ModelCandidate) -> bool) -> Option<TargetAttempt> {
         self.choose(links, usable, |candidate, paths, _last_resort| {
             Some(TargetAttempt { candidate: Arc::clone(candidate), path: paths.into_iter().next()? })
@@ -167,7 +162,6 @@ impl FailoverPlan {
     }
 
     /// The model of [`Self::next`]. A model of this region needs no list of paths until an attempt has failed.
-    #[must_use]
     pub fn next_model(
         &self,
         links: &NodeLinks,

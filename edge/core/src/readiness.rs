@@ -41,7 +41,6 @@ impl Impairment {
     ];
 
     /// The body of the readiness check.
-    #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Storage => "cannot store receipts",
@@ -79,7 +78,6 @@ pub struct Readiness {
 
 impl Readiness {
     /// The set to report to siblings. It is full for an edge that takes no clients, for which none may withdraw.
-    #[must_use]
     pub fn report(&self) -> u8 {
         self.own.unwrap_or(NOT_SERVING)
     }
@@ -106,13 +104,11 @@ impl Readiness {
     }
 
     /// The reason why this edge leaves its clients to its siblings, if it does.
-    #[must_use]
     pub const fn withdrawn(&self) -> Option<Impairment> {
         self.withdrawn
     }
 
     /// Whether updates have stopped.
-    #[must_use]
     pub fn is_outdated(&self, now: Mono) -> bool {
         now.since(self.updated) >= REPORT_TTL
     }

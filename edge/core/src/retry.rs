@@ -70,19 +70,16 @@ pub enum SameTargetRetry {
 
 impl FailedAttempt {
     /// Whether the node has no server for the model. A node whose servers are merely ejected sends `Retry-After`.
-    #[must_use]
     pub const fn is_unknown_model(&self) -> bool {
         matches!(self.code, Code::NoTarget) && self.retry_after.is_none() && !self.reached_upstream
     }
 
     /// Whether a node that drains or is overloaded turned the call away.
-    #[must_use]
     pub const fn is_declined(&self) -> bool {
         matches!(self.code, Code::Draining | Code::Overloaded) && !self.reached_upstream
     }
 
     /// Whether the upstream refused a request that another may accept.
-    #[must_use]
     pub const fn is_refusal(&self) -> bool {
         // A pool that lacks an adapter says so without calling a replica.
         matches!(self.code, Code::ModelNotFound)
@@ -98,7 +95,6 @@ impl FailedAttempt {
     }
 
     /// Whether the target had no free slot, so that no upstream was called.
-    #[must_use]
     pub const fn is_full(&self) -> bool {
         matches!(self.code, Code::ModelOverloaded) && !self.reached_upstream
     }
@@ -155,7 +151,6 @@ impl RetryState {
     }
 
     /// Whether the call has backed off before retrying a target.
-    #[must_use]
     pub const fn has_backed_off(&self) -> bool {
         self.backed_off
     }
@@ -201,7 +196,6 @@ pub struct RetryBudget {
 
 impl RetryBudget {
     /// Creates a full budget.
-    #[must_use]
     pub const fn new(now: Mono) -> Self {
         Self { balance: MAX_BALANCE, refilled_at: now }
     }

@@ -120,7 +120,6 @@ impl ModelStats {
     }
 
     /// The recent latency; `None` if it has expired or was never measured, unless a stream is waiting.
-    #[must_use]
     pub fn expected_latency(&self, stream: bool, now: Mono) -> Option<Duration> {
         let of_kind = self.latency_stats(stream);
         let is_known = of_kind.known(now).is_some() || (stream && of_kind.waiting > 0);
@@ -128,13 +127,11 @@ impl ModelStats {
     }
 
     /// Whether the failure rate is above that of one failed attempt. It decays within seconds.
-    #[must_use]
     pub fn is_failing(&self, now: Mono) -> bool {
         self.failures(now) > 1.5 * EWMA_WEIGHT
     }
 
     /// Whether the statistics have fully decayed and can be dropped.
-    #[must_use]
     pub fn is_expired(&self, now: Mono) -> bool {
         self.waiting() == 0
             && self
@@ -184,7 +181,6 @@ impl LatencyStats {
 }
 
 /// Returns the indexes of `candidates` in the order in which to try them.
-#[must_use]
 pub fn rank(
     candidates: &[ScoreInput],
     emphasis: &ScoreWeights,
@@ -215,7 +211,6 @@ pub fn rank(
 }
 
 /// Each candidate's score and its terms that have a weight, rounded to three decimals.
-#[must_use]
 pub fn explain(
     candidates: &[ScoreInput],
     emphasis: &ScoreWeights,

@@ -14,13 +14,11 @@ pub struct HoldLimits {
 
 impl HoldLimits {
     /// Creates the check for a call with this price and these holds.
-    #[must_use]
     pub const fn new(price: Option<PriceVersion>, held: Vec<(BudgetId, Unit, Amount)>) -> Self {
         Self { price, held }
     }
 
     /// The first budget whose hold is less than the cost of `usage`.
-    #[must_use]
     pub fn exceeded(&self, usage: &Usage) -> Option<BudgetId> {
         let exceeded = self.held.iter().find(|(_budget, unit, held)| self.amount(*unit, usage) > *held);
         exceeded.map(|(budget, _unit, _held)| *budget)

@@ -45,7 +45,6 @@ pub struct Ordering {
 }
 
 /// Whether the strategy needs the latencies, failures or outstanding calls of models.
-#[must_use]
 pub const fn needs_measurements(strategy: Strategy) -> bool {
     matches!(strategy, Strategy::Cheapest | Strategy::Fastest | Strategy::LeastOutstanding)
 }

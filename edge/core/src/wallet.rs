@@ -253,7 +253,6 @@ pub enum HoldRejectReason {
 
 impl Wallet {
     /// Creates a wallet from the recovered journal. Its incarnations take no holds until [`Wallet::adopt`].
-    #[must_use]
     pub fn new(mut recovered: RecoveredJournal) -> Self {
         let mut wallet = Self { last: recovered.last(), renewals: recovered.unspent(), ..Self::default() };
         wallet.transfers = std::mem::take(&mut recovered.transfers);
@@ -283,7 +282,6 @@ impl Wallet {
     }
 
     /// The state of a budget's open window; `None` if the budget is not configured or the end user is not tracked.
-    #[must_use]
     pub fn status(&self, budget: BudgetId) -> Option<BudgetStatus> {
         let unused = || {
             self.settings
@@ -364,26 +362,22 @@ impl Wallet {
     }
 
     /// Whether a report is due before the next tick.
-    #[must_use]
     pub const fn is_urgent(&self) -> bool {
         self.urgent
     }
 
     /// Whether a session with central is open.
-    #[must_use]
     pub const fn is_attached(&self) -> bool {
         self.attached
     }
 
     /// Whether no hold is open under any incarnation.
-    #[must_use]
     pub fn has_no_holds(&self) -> bool {
         let budgets = self.budgets.values().all(|state| state.has_no_holds());
         budgets && self.former.values().all(FormerIncarnation::has_no_holds)
     }
 
     /// The parts of a hold.
-    #[must_use]
     pub fn parts(held: &WalletHold) -> &[HoldPart] {
         &held.parts
     }

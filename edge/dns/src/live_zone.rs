@@ -70,13 +70,11 @@ impl LiveZone {
     }
 
     /// The configuration that is being served, with the positions that were found for its regions.
-    #[must_use]
     pub fn config(&self) -> Arc<DnsConfig> {
         Arc::clone(&self.current.load().config)
     }
 
     /// The regions that come last for every located client, because their position is unknown.
-    #[must_use]
     pub fn unlocated_regions(&self) -> Vec<RegionName> {
         let served = self.current.load();
         let unlocated = served.config.regions.iter().filter(|region| region.point.is_none());
@@ -89,7 +87,6 @@ impl LiveZone {
     }
 
     /// The delegated domain, in lower case and without a final dot.
-    #[must_use]
     pub fn apex(&self) -> String {
         self.config().zone.to_string()
     }
@@ -131,7 +128,6 @@ impl LiveZone {
     }
 
     /// The state of each edge, and the thousandths of clients that it sheds.
-    #[must_use]
     pub fn states(&self) -> BTreeMap<Name, (EdgeDnsState, u16)> {
         let served = self.current.load();
         let edges = served.config.edges().zip(&served.statuses);

@@ -26,7 +26,6 @@ pub struct GeoLocator(pub(crate) Arc<ArcSwap<GeoDatabase>>);
 
 impl GeoLocator {
     /// The location of an address.
-    #[must_use]
     pub fn locate(&self, address: IpAddr) -> GeoLocation {
         self.0.load().locate(address)
     }
@@ -64,7 +63,6 @@ impl GeoFiles {
 
 impl GeoSources {
     /// The databases that the file of a node in the region `home` names.
-    #[must_use]
     pub fn new(host: &Host, databases: &[PathBuf], home: &RegionName) -> Self {
         let databases = databases.to_vec();
         Self { host: host.clone(), home: home.clone(), databases, round_trips: None, is_managed: false }
@@ -72,7 +70,6 @@ impl GeoSources {
 
     /// The same for a managed zone. Its databases may be absent, and are loaded while it is served. Clients without a
     /// location get the node's own region.
-    #[must_use]
     pub fn managed(self) -> Self {
         Self { is_managed: true, ..self }
     }

@@ -71,19 +71,16 @@ impl GeoService {
     }
 
     /// The bound addresses, in configuration order.
-    #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.iter().map(|listener| listener.at).collect()
     }
 
     /// The handle for GeoIP lookups.
-    #[must_use]
     pub fn locator(&self) -> GeoLocator {
         self.locator.clone()
     }
 
     /// The zone, if a DNS server is configured.
-    #[must_use]
     pub fn zone(&self) -> Option<LiveZone> {
         self.zone.clone()
     }

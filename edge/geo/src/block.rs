@@ -11,7 +11,6 @@ pub struct AddressBlock(pub(crate) u64);
 
 impl AddressBlock {
     /// The block that contains an address. IPv4-mapped addresses are not converted.
-    #[must_use]
     pub fn of(address: IpAddr) -> Self {
         match address {
             IpAddr::V4(address) => Self(u64::from(address.to_bits() >> 8)),
@@ -20,19 +19,16 @@ impl AddressBlock {
     }
 
     /// Whether this is an IPv6 block.
-    #[must_use]
     pub const fn is_v6(self) -> bool {
         self.0 >= V6
     }
 
     /// The block's prefix length.
-    #[must_use]
     pub const fn bits(self) -> u8 {
         if self.is_v6() { 56 } else { 24 }
     }
 
     /// A key shared by exactly the blocks with the same first `bits` bits.
-    #[must_use]
     pub const fn prefix(self, bits: u8) -> u64 {
         self.0 & !(self.span(bits) - 1)
     }

@@ -77,7 +77,6 @@ impl GeoDatabase {
     }
 
     /// Returns a database that fills this one's gaps from `other`.
-    #[must_use]
     pub fn with_fallback(&self, other: &Self) -> Self {
         let mut places = LocationInterner::new();
         let join = |ours, theirs| places.intern(self.location_by_id(ours).or(other.location_by_id(theirs)));
@@ -85,13 +84,11 @@ impl GeoDatabase {
     }
 
     /// Looks up an address.
-    #[must_use]
     pub fn locate(&self, address: IpAddr) -> GeoLocation {
         self.location_by_id(self.ranges.find(AddressBlock::of(address.to_canonical())).0)
     }
 
     /// Maps every block to a class, calling `class` once per distinct location. Unknown blocks get class 0.
-    #[must_use]
     pub fn classify(&self, class: impl FnMut(&GeoLocation) -> u32) -> BlockRanges {
         let classes: Vec<u32> = [0].into_iter().chain(self.locations.iter().skip(1).map(class)).collect();
         self.ranges.map(|number| classes.get(number as usize).copied().unwrap_or(0))

@@ -17,7 +17,6 @@ pub struct GeoLocation {
 
 impl GeoLocation {
     /// The coordinates, or else the centre of the country.
-    #[must_use]
     pub fn likely_point(&self) -> Option<GeoPoint> {
         self.point.or_else(|| countries::centre(self.country?))
     }
@@ -40,14 +39,12 @@ pub struct Country([u8; 2]);
 
 impl Country {
     /// Returns `None` unless `code` is two ASCII letters.
-    #[must_use]
     pub fn new(code: &str) -> Option<Self> {
         let letters: [u8; 2] = code.as_bytes().try_into().ok()?;
         letters.iter().all(u8::is_ascii_alphabetic).then(|| Self(letters.map(|one| one.to_ascii_uppercase())))
     }
 
     /// The two-letter code.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         str::from_utf8(&self.0).unwrap_or_default()
     }
@@ -62,7 +59,6 @@ pub struct GeoPoint {
 
 impl GeoPoint {
     /// Rounds degrees north and east. Returns `None` if they are out of range.
-    #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "rounded, and at most 180")]
     pub fn new(latitude: f64, longitude: f64) -> Option<Self> {
         (latitude.abs() <= 90.0 && longitude.abs() <= 180.0)
@@ -70,13 +66,11 @@ impl GeoPoint {
     }
 
     /// Degrees north and east.
-    #[must_use]
     pub fn degrees(self) -> [f64; 2] {
         [self.latitude, self.longitude].map(f64::from)
     }
 
     /// The great-circle distance in kilometres.
-    #[must_use]
     pub fn km_to(self, other: Self) -> f64 {
         let cos = |degrees: i16| f64::from(degrees).to_radians().cos();
         let across = cos(self.latitude) * cos(other.latitude) * (1.0 - cos(self.longitude - other.longitude));

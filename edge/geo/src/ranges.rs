@@ -20,7 +20,6 @@ pub struct BlockRanges {
 
 impl BlockRanges {
     /// Returns a block's value, and the length of the widest enclosing prefix that has this value throughout.
-    #[must_use]
     pub fn find(&self, block: AddressBlock) -> (u32, u8) {
         let passed = self.sparse_index.partition_point(|mark| *mark <= block.0) * STRIDE;
         let next = passed + self.starts.iter().skip(passed).take_while(|start| **start <= block.0).count();
@@ -33,7 +32,6 @@ impl BlockRanges {
     }
 
     /// Maps the values and merges adjacent equal ranges. `to` must map 0 to 0.
-    #[must_use]
     pub fn map(&self, to: impl Fn(u32) -> u32) -> Self {
         let mut mapped = Self::default();
         self.iter().for_each(|(start, value)| mapped.set_from(start, to(value)));

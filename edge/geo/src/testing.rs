@@ -16,7 +16,6 @@ enum Branch {
 ///
 /// # Panics
 /// If a network is not in CIDR notation.
-#[must_use]
 pub fn database(networks: &[(impl AsRef<str>, Vec<u8>)]) -> Vec<u8> {
     let mut nodes = vec![[Branch::Empty; 2]];
     let mut records = Vec::new();
@@ -50,7 +49,6 @@ pub fn database(networks: &[(impl AsRef<str>, Vec<u8>)]) -> Vec<u8> {
 }
 
 /// A record as in MaxMind's city databases.
-#[must_use]
 pub fn city(code: &str, latitude: f64, longitude: f64) -> Vec<u8> {
     let double = |degrees: f64| value(3, &degrees.to_be_bytes());
     let location = map(&[("latitude", double(latitude)), ("longitude", double(longitude))]);
@@ -58,20 +56,17 @@ pub fn city(code: &str, latitude: f64, longitude: f64) -> Vec<u8> {
 }
 
 /// A record as in ip-location-db's city databases.
-#[must_use]
 pub fn flat_city(code: &str, latitude: f32, longitude: f32) -> Vec<u8> {
     let float = |degrees: f32| value(15, &degrees.to_be_bytes());
     map(&[("country_code", text(code)), ("latitude", float(latitude)), ("longitude", float(longitude))])
 }
 
 /// A record as in ip-location-db's country databases.
-#[must_use]
 pub fn country(code: &str) -> Vec<u8> {
     map(&[("country_code", text(code))])
 }
 
 /// A record as in ASN databases.
-#[must_use]
 pub fn asn(number: u32) -> Vec<u8> {
     map(&[("autonomous_system_number", value(6, &number.to_be_bytes()))])
 }

@@ -101,13 +101,11 @@ impl Hold {
     }
 
     /// Whether the call had to wait for credit.
-    #[must_use]
     pub const fn waited(&self) -> bool {
         self.waited
     }
 
     /// The amount held under each budget.
-    #[must_use]
     pub fn amounts(&self) -> Vec<(BudgetId, Amount)> {
         let parts = self.held.as_ref().map(Wallet::parts).unwrap_or_default();
         let rates = self.rates.iter().map(|rate| (rate.budget, rate.amount));

@@ -69,13 +69,11 @@ pub enum NodeError {
 
 impl NodeError {
     /// Whether central has revoked the edge's certificate.
-    #[must_use]
     pub const fn is_revocation(&self) -> bool {
         matches!(self, Self::Link(ControlError::Revoked) | Self::Removed)
     }
 
     /// A hint for the operator, if the message does not already imply the fix.
-    #[must_use]
     pub const fn hint(&self) -> Option<&'static str> {
         match self {
             Self::Storage(StorageError::Wal(WalError::Corrupt { .. })) => Some(

@@ -165,7 +165,6 @@ impl Principal {
     }
 
     /// Whether the key may use this model name.
-    #[must_use]
     pub fn may_use_model(&self, name: &str) -> bool {
         let is_listed = |models: &BTreeSet<ModelName>| {
             models.contains(name) || models.iter().any(|pattern| pattern.is_pattern() && pattern.covers(name))

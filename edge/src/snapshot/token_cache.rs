@@ -41,7 +41,6 @@ struct CachedToken {
 
 impl TokenCache {
     /// `secret` must be random, and must not leave the process.
-    #[must_use]
     pub fn new(secret: &[u8; 32]) -> Self {
         Self {
             fingerprint_key: UnboundKey::new(&AES_256_GCM, secret).ok().map(LessSafeKey::new),
@@ -50,7 +49,6 @@ impl TokenCache {
     }
 
     /// The caller of a token that was verified under the same issuers as those of `snapshot`, and is still valid.
-    #[must_use]
     pub fn find(&self, token: &[u8], snapshot: &ConfigSnapshot, now: WallMs) -> Option<KeyHash> {
         let (shard, fingerprint) = self.locate(token)?;
         let cached = shard.lock().get(&fingerprint)?;

@@ -29,7 +29,6 @@ impl Default for CachedInput {
 impl CachedInput {
     /// Reads the `matches` of a `prompt` of `input` tokens. A popular prefix counts as cached everywhere: a site reads it
     /// once for many calls, so it must not keep them from overflowing.
-    #[must_use]
     pub fn new(prompt: &PromptChain, matches: &PrefixMatches, sites: SiteSet, input: Tokens) -> Self {
         let conversation = prompt.key().map(|key| (chain_hash(key, 0) >> 32) as u32);
         let mut cached = Self { conversation, shared: matches.popular(input), ..Self::default() };
@@ -52,19 +51,16 @@ impl CachedInput {
     }
 
     /// A site's id in the prefix index.
-    #[must_use]
     pub const fn target(site: Site) -> AffinityId {
         AffinityId(site.index() as u64)
     }
 
     /// The tokens that `site` need not read.
-    #[must_use]
     pub fn at(&self, site: Site) -> Tokens {
         Tokens(self.tokens.get(site.index()).copied().unwrap_or(0).into())
     }
 
     /// The site that last served this conversation or document.
-    #[must_use]
     pub const fn holder(&self) -> Option<Site> {
         self.holder
     }

@@ -30,7 +30,6 @@ pub struct SteeringRequest {
 
 impl SteeringRequest {
     /// An interactive call without affinity, not yet tried, with the default preferences.
-    #[must_use]
     pub fn new(class: ClassId, allowed: SiteSet, input: Tokens, output: Tokens) -> Self {
         let (cached, priority, preferences) = Default::default();
         Self { class, allowed, tried: SiteSet::NONE, input, output, cached, priority, preferences }
@@ -68,7 +67,6 @@ pub struct SiteDecision {
 
 impl SiteDecision {
     /// How long to wait for the first byte before moving the call, if another site can take it.
-    #[must_use]
     pub fn first_byte_timeout(&self) -> Duration {
         self.first_byte.saturating_mul(3).max(Duration::from_secs(2))
     }
@@ -96,7 +94,6 @@ pub enum ChoiceReason {
 
 impl ChoiceReason {
     /// The metric label.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Drawn => "plan",

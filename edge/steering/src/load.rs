@@ -26,7 +26,6 @@ const SEQUENCE_RESET: Duration = Duration::from_secs(1);
 pub(crate) const REPORT_TTL: Duration = Duration::from_secs(30);
 
 /// Builds a load report from a pool's current `occupancy`.
-#[must_use]
 pub fn report(occupancy: &Occupancy, sequence: u64) -> PoolLoadReport {
     let count = occupancy.waits.len();
     let wait = |lane: usize| occupancy.waits.get(lane * count.max(LANES) / LANES).copied().map_or(0, millis);

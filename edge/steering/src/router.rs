@@ -88,7 +88,6 @@ pub struct RouterActions {
 
 impl PoolRouter {
     /// Creates a router without sites.
-    #[must_use]
     pub fn new(options: RouterOptions, now: Mono) -> Self {
         Self {
             options,
@@ -188,13 +187,11 @@ impl PoolRouter {
     }
 
     /// Whether the site's last report, if any, had a replica that accepts calls.
-    #[must_use]
     pub fn is_accepting(&self, site: Site) -> bool {
         self.target(site).is_none_or(|target| target.load.is_accepting())
     }
 
     /// Whether the pool has more than one site.
-    #[must_use]
     pub const fn has_choice(&self) -> bool {
         self.targets.len() > 1
     }
@@ -221,7 +218,6 @@ impl PoolRouter {
 
     /// How long to wait for the first byte before calling [`PoolRouter::hedge`]; `None` means never. A suspect site
     /// gets less time.
-    #[must_use]
     pub fn hedge_after(&self, call: &SteeringRequest, decision: &SiteDecision) -> Option<Duration> {
         let target = self.target(decision.site).filter(|target| target.profile.rates.is_none())?;
         let usual = self.hedges.delay().filter(|_| call.input < MAX_HEDGED_INPUT)?;
@@ -265,7 +261,6 @@ impl PoolRouter {
     }
 
     /// The number of calls that have arrived since the last [`PoolRouter::report`].
-    #[must_use]
     pub fn arrivals(&self) -> BTreeMap<ClassId, u32> {
         self.work.iter().map(|(class, (calls, _))| (*class, *calls)).collect()
     }
@@ -290,14 +285,12 @@ impl PoolRouter {
     }
 
     /// This edge's status for a site.
-    #[must_use]
     pub fn status(&self, site: Site) -> Option<SiteStatus> {
         self.target(site).map(|target| target.breaker.status())
     }
 
     /// Whether at least half of the sites, and at least two, appear down. The fault is then probably this edge's own,
     /// and it should be removed from DNS answers.
-    #[must_use]
     pub fn suspects_itself(&self) -> bool {
         let down = self.sites_where(|target| target.breaker.is_down()).len();
         down >= 2 && down * 2 >= self.targets.len()

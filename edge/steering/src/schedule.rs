@@ -58,13 +58,11 @@ impl PlanState {
     }
 
     /// The current table, which deltas build on and which is saved to disk.
-    #[must_use]
     pub fn table(&self) -> &TrafficTable {
         &self.table
     }
 
     /// How far the plan is trusted now.
-    #[must_use]
     pub fn freshness(&self, now: Mono) -> PlanFreshness {
         match self.confirmed.map_or_else(|| self.age(now), |at| now.since(at)) {
             age if age < FRESH => PlanFreshness::Fresh,
@@ -74,19 +72,16 @@ impl PlanState {
     }
 
     /// The share of its traffic that operator orders leave to a site, from 0 to 1.
-    #[must_use]
     pub fn share(&self, site: Site, now: Mono) -> f64 {
         self.table.orders.get(&site).map_or(1.0, |order| order.share(self.table.at.plus(self.age(now))))
     }
 
     /// Whether a drain or shift order for the site is in effect.
-    #[must_use]
     pub fn has_active_order(&self, site: Site, now: Mono) -> bool {
         self.table.orders.get(&site).is_some_and(|order| self.table.at.plus(self.age(now)) < order.end())
     }
 
     /// The time since the table was computed.
-    #[must_use]
     pub fn age(&self, now: Mono) -> Duration {
         now.since(self.received).saturating_add(self.age_at_receipt)
     }

@@ -32,7 +32,6 @@ const MAX_SLOWDOWN: f64 = 3.0;
 const SLOW_FOR: Duration = Duration::from_secs(2);
 
 /// The prefill time that is saved if a site has `cached` tokens of an input instead of only `common`.
-#[must_use]
 pub fn saved_prefill(speed: &ModelSpeed, common: Tokens, cached: Tokens) -> Duration {
     ModelSpeed { prefill_us: 0, token_ns: speed.token_ns.max(MIN_SAVED_NS), ..*speed }.prefill(cached, common)
 }
@@ -56,7 +55,6 @@ pub struct SiteProfile {
 
 impl SiteProfile {
     /// The site is unreachable if it has not acknowledged a call or probe within this time.
-    #[must_use]
     pub fn connect_timeout(&self) -> Duration {
         self.rtt.saturating_mul(3).max(Duration::from_millis(250))
     }

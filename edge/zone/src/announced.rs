@@ -32,7 +32,6 @@ pub enum AddressScope {
 
 impl AddressScope {
     /// Classifies an address. The shared range of RFC 6598, which VPNs use, is private.
-    #[must_use]
     pub fn of(address: IpAddr) -> Self {
         match address {
             _ if address.is_loopback() || address.is_unspecified() => Self::Loopback,
@@ -45,7 +44,6 @@ impl AddressScope {
 }
 
 /// The zone of a `[dns]` table, with the edges that it does not list. An edge without TLS is left out if another has it.
-#[must_use]
 pub fn extend_zone(file: &DnsConfig, edges: &AnnouncedEdges) -> DnsConfig {
     let listed: BTreeSet<&Name> = file.edges().map(|(_, _, edge)| &edge.name).collect();
     let scope = file.edges().flat_map(|(_, _, edge)| &edge.addresses).copied().map(AddressScope::of).max();
@@ -60,7 +58,6 @@ pub fn extend_zone(file: &DnsConfig, edges: &AnnouncedEdges) -> DnsConfig {
 }
 
 /// The zone of the mesh's object, without addresses to listen on and positions. `None` if its domain is invalid.
-#[must_use]
 pub fn managed_zone(object: &ManagedZone, edges: &AnnouncedEdges) -> Option<DnsConfig> {
     let service = |name: &str, regions| {
         let name = DomainName::new(name)?;

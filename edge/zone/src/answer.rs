@@ -61,7 +61,6 @@ struct NameRecords {
 
 impl DnsZone {
     /// Builds the zone from its configuration.
-    #[must_use]
     pub fn new(config: &DnsConfig) -> Self {
         let soa = records::start_of_authority(config);
         let mut zone =

@@ -11,7 +11,6 @@ pub struct DomainName(Name);
 impl DomainName {
     /// Returns `None` unless `text` consists of dot-separated labels of letters, digits, `-` and `_` within the DNS
     /// length limits.
-    #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         let labels = text.trim_suffix('.').split('.').map(str::as_bytes);

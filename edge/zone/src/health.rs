@@ -85,7 +85,6 @@ struct LoadShedder {
 
 impl EdgeHealthTracker {
     /// Creates the tracker for a name server in region `home`, with no reports yet.
-    #[must_use]
     pub fn new(config: &DnsConfig, home: RegionName, now: Mono) -> Self {
         let mut tracker = Self { home, started: now, excluded: BTreeSet::new(), edges: Vec::new() };
         tracker.set_edges(config, now);

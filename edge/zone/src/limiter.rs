@@ -47,7 +47,6 @@ struct RateSlot {
 
 impl ResponseRateLimiter {
     /// Allows each network `per_s` responses per second; 0 is unlimited. `secret` must be random.
-    #[must_use]
     pub fn new(per_s: u32, secret: u64) -> Self {
         let cost = Duration::from_secs(1).checked_div(per_s).unwrap_or_default();
         Self { cost, secret, slots: vec![RateSlot::default(); SLOTS] }

@@ -46,7 +46,6 @@ pub(crate) struct DnsClient<'a> {
 
 impl ProximityMap {
     /// Orders the regions for every location in `atlas`. Takes up to seconds for a large database.
-    #[must_use]
     pub fn new(atlas: &GeoDatabase, round_trips: &RttModel) -> Self {
         let mut orders = vec![order(&round_trips.fallback_ms())];
         let mut of_order = BTreeMap::new();
@@ -65,7 +64,6 @@ impl ProximityMap {
     }
 
     /// Whether the order depends on any address.
-    #[must_use]
     pub const fn locates_clients(&self) -> bool {
         self.orders.len() > 1
     }

@@ -85,7 +85,6 @@ impl RttModel {
     }
 
     /// The expected round trip to each region, in configuration order; `None` for an unknown location.
-    #[must_use]
     pub fn expected_ms(&self, place: &GeoLocation) -> Option<Vec<f64>> {
         let point = place.likely_point().filter(|_point| self.regions.iter().any(Option::is_some))?;
         let weighed: Vec<_> = self.measured.iter().map(|one| (one, one.weight(point, place.asn))).collect();

@@ -45,7 +45,6 @@ addresses = ["192.0.2.53"]
 ///
 /// # Panics
 /// If the tables are invalid.
-#[must_use]
 pub fn config(more: &str) -> DnsConfig {
     settings::read_toml("edge.toml", &format!("{ZONE}{more}"), |fields| fields.mapping("dns", config::dns)?)
         .unwrap()
@@ -55,7 +54,6 @@ pub fn config(more: &str) -> DnsConfig {
 ///
 /// # Panics
 /// If the name or the address is invalid.
-#[must_use]
 pub fn query(name: &str, kind: u16, client: &str) -> Vec<u8> {
     let client: IpAddr = client.parse().unwrap();
     let subnet = ClientSubnet::new(client, if client.is_ipv4() { 24 } else { 56 }, 0);
@@ -87,7 +85,6 @@ pub struct ParsedDnsResponse {
 
 impl ParsedDnsResponse {
     /// Returns `None` unless `answer` is exactly one well-formed message.
-    #[must_use]
     pub fn read(answer: &[u8]) -> Option<Self> {
         let mut rest = BinDecoder::new(answer);
         let message = Message::read(&mut rest).ok()?;

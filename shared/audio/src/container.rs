@@ -1,7 +1,6 @@
 //! Reads the duration of an MP4, MOV or Matroska file. It is the longest that the headers and the frames' times state.
 
 /// The duration in whole seconds, rounded up. `None` for other formats, damaged files and fragmented MP4 of several tracks.
-#[must_use]
 pub fn duration_s(file: &[u8]) -> Option<u64> {
     let seconds = if file.get(4..8)? == b"ftyp" { mp4(file) } else { matroska(file) };
     seconds.filter(|seconds| *seconds > 0)

@@ -5,7 +5,6 @@ use crate::mp3;
 
 /// The duration in whole seconds, rounded up, of MPEG audio, AAC, FLAC, Ogg, WAV, MP4, Matroska or an MPEG program stream.
 /// `None` for other formats, and for a file that is damaged or does not state it.
-#[must_use]
 pub fn duration_s(file: &[u8]) -> Option<u64> {
     let untagged = file.get(nanomp3::id3v2_len(file)..)?;
     let seconds = match untagged {
@@ -20,7 +19,6 @@ pub fn duration_s(file: &[u8]) -> Option<u64> {
 
 /// As [`duration_s`], from the `start` of a file of `size` bytes. The duration goes on growing as it does over the second
 /// half of `start`, which is not at all if a header states it.
-#[must_use]
 pub fn extrapolated_duration_s(start: &[u8], size: u64) -> Option<u64> {
     let seconds = duration_s(start)?;
     let unread = size.saturating_sub(start.len() as u64);

@@ -11,7 +11,6 @@ pub enum Companding {
 
 impl Companding {
     /// Expands a sample to 16 bits.
-    #[must_use]
     pub fn expand(self, sample: u8) -> i16 {
         let bits = sample ^ if self == Self::ALaw { 0x55 } else { 0x7f };
         let segment = (bits >> 4) & 7;

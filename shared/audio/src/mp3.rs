@@ -56,7 +56,6 @@ pub struct Mp3Info {
 }
 
 /// Whether a file that starts with `head` is meant to be MP3.
-#[must_use]
 pub fn is_mp3(head: &[u8]) -> bool {
     FrameHeader::of_mp3(head).is_some() || nanomp3::detect(head)
 }
@@ -88,7 +87,6 @@ pub struct Mp3Scanner {
 
 impl Mp3Scanner {
     /// Starts on a file of `len` bytes.
-    #[must_use]
     pub fn new(len: u64) -> Self {
         Self {
             splitter: FrameSplitter::new(len, FrameHeader::of_mp3),
@@ -159,7 +157,6 @@ pub struct Mp3Decoder {
 
 impl Mp3Decoder {
     /// Starts on the file of `len` bytes that `info` describes.
-    #[must_use]
     pub fn new(info: Mp3Info, len: u64) -> Self {
         Self {
             splitter: FrameSplitter::new(len, FrameHeader::of_mp3),

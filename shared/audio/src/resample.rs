@@ -34,7 +34,6 @@ pub struct Resampler {
 
 impl Resampler {
     /// Creates a resampler between two rates in Hz.
-    #[must_use]
     pub fn new(from: u32, to: u32) -> Self {
         let from = u64::from(from.max(1));
         let to = u64::from(to.max(1));
@@ -48,7 +47,6 @@ impl Resampler {
     }
 
     /// The number of samples that `samples` at the rate `from` become at the rate `to`.
-    #[must_use]
     pub fn output_len(samples: u64, from: u32, to: u32) -> u64 {
         samples.saturating_mul(to.into()).div_ceil(from.max(1).into())
     }

@@ -18,25 +18,21 @@ pub struct AddressRange {
 
 impl AddressRange {
     /// The IPv4 range with this first address and prefix length.
-    #[must_use]
     pub const fn v4([a, b, c, d]: [u8; 4], prefix: u32) -> Self {
         Self { first: IpAddr::V4(Ipv4Addr::new(a, b, c, d)), prefix }
     }
 
     /// The IPv6 range whose first address is `a:b::last`.
-    #[must_use]
     pub const fn v6(a: u16, b: u16, last: u16, prefix: u32) -> Self {
         Self { first: IpAddr::V6(Ipv6Addr::new(a, b, 0, 0, 0, 0, 0, last)), prefix }
     }
 
     /// The lowest address.
-    #[must_use]
     pub const fn first(self) -> IpAddr {
         self.first
     }
 
     /// Whether the address is in the range. No IPv6 range contains an IPv4 address.
-    #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.first.is_ipv4() == address.is_ipv4()
@@ -44,7 +40,6 @@ impl AddressRange {
     }
 
     /// Whether every address of `other` is in the range.
-    #[must_use]
     pub fn includes(self, other: Self) -> bool {
         self.prefix <= other.prefix && self.contains(other.first)
     }

@@ -13,20 +13,17 @@ pub struct Backoff {
 
 impl Backoff {
     /// The delay for `round`, counted from 0, without jitter.
-    #[must_use]
     pub fn full_delay(self, round: u32) -> Duration {
         self.first.saturating_mul(1 << round.min(20)).min(self.cap)
     }
 
     /// The delay that follows `previous`, without jitter.
-    #[must_use]
     pub fn after(self, previous: Duration) -> Duration {
         previous.saturating_mul(2).min(self.cap)
     }
 
     /// The delay for `round` with equal jitter: half of it is fixed and half is random, so that retries do not
     /// synchronize. `random` is any random number.
-    #[must_use]
     pub fn delay(self, round: u32, random: u64) -> Duration {
         let nanos = u64::try_from(self.full_delay(round).as_nanos()).unwrap_or(u64::MAX);
         let half = nanos / 2;

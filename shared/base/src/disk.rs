@@ -37,7 +37,6 @@ pub struct DiskOutlook {
 
 impl DiskOutlook {
     /// Days until the disk is full; infinite if it is not filling.
-    #[must_use]
     pub fn full_in_days(&self) -> f64 {
         self.full_in_s.map_or(f64::INFINITY, |seconds| seconds as f64 / 86_400.0)
     }

@@ -43,19 +43,16 @@ macro_rules! codes {
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// The code as clients see it.
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text,)* }
             }
 
             /// The HTTP status of the code.
-            #[must_use]
             pub const fn status(self) -> u16 {
                 match self { $(Self::$variant => $status,)* }
             }
 
             /// The responsible party.
-            #[must_use]
             pub const fn blame(self) -> Blame {
                 match self { $(Self::$variant => Blame::$blame,)* }
             }
@@ -66,7 +63,6 @@ macro_rules! codes {
             }
 
             /// Whether another target may succeed.
-            #[must_use]
             pub const fn elsewhere(self) -> Elsewhere {
                 match self { $(Self::$variant => Elsewhere::$elsewhere,)* }
             }

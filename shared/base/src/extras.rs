@@ -42,7 +42,6 @@ impl ChargeableExtras {
     pub const MAX_TOOL_ROUNDS: u32 = 10;
 
     /// The extras that remain at `price`: a tier or a tool without a price is not held.
-    #[must_use]
     pub fn at(self, price: Option<&PriceVersion>) -> Self {
         let is_priced = |tier: &ServiceTier| price.is_some_and(|price| price.service_price(*tier).is_some());
         let searches = self.searches_allowed || price.is_some_and(PriceVersion::prices_searches);
@@ -57,20 +56,17 @@ impl ChargeableExtras {
     }
 
     /// The number of times the model may write up to its output cap, given the maximum `input` of one pass.
-    #[must_use]
     pub fn output_passes(&self, input: Option<Tokens>) -> u64 {
         let compacts = self.compaction_from.is_some_and(|from| input.is_none_or(|input| input >= from));
         1 + u64::from(self.fallbacks) + u64::from(compacts)
     }
 
     /// The number of times the model may read its input, given the maximum `input` of one pass.
-    #[must_use]
     pub fn input_passes(&self, input: Option<Tokens>) -> u64 {
         self.output_passes(input) * (1 + u64::from(self.rounds()))
     }
 
     /// The most times that hosted tools make the model read again.
-    #[must_use]
     pub fn rounds(&self) -> u32 {
         let searches = if self.unreported { 0 } else { self.web_searches };
         let rounds = [searches, self.unlimited_searches.min(1), self.tools.rounds(), self.tool_rounds];
@@ -92,7 +88,6 @@ impl ChargeableExtras {
     }
 
     /// Completes a reported or estimated usage from the request, where the response omits a value.
-    #[must_use]
     pub fn complete(&self, mut usage: Usage) -> Usage {
         usage.service_tier = usage.service_tier.or(self.service_tier);
         usage.regional = usage.regional.unwrap_or(self.regional).then_some(true);

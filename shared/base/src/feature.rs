@@ -14,7 +14,6 @@ macro_rules! features {
 
         impl Feature {
             /// The lowest format level that has the feature.
-            #[must_use]
             pub const fn first_level(self) -> u16 {
                 match self {
                     $(Self::$name => $level,)+
@@ -74,13 +73,11 @@ features! {
 
 impl Feature {
     /// Whether a mesh at `level` has the feature.
-    #[must_use]
     pub const fn exists_at(self, level: u16) -> bool {
         level >= self.first_level()
     }
 
     /// Tells an operator that `subject` needs the feature's level, and how to reach it.
-    #[must_use]
     pub fn upgrade_message(self, subject: &str) -> String {
         let level = self.first_level();
         format!(

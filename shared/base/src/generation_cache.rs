@@ -14,7 +14,6 @@ pub struct GenerationCache<K, V> {
 
 impl<K: Ord, V> GenerationCache<K, V> {
     /// A cache of at most `capacity` entries, which always keeps the most recently used half of that number.
-    #[must_use]
     pub const fn with_capacity(capacity: usize) -> Self {
         Self { newer: BTreeMap::new(), older: BTreeMap::new(), generation_len: capacity / 2 }
     }
@@ -41,7 +40,6 @@ impl<K: Ord, V> GenerationCache<K, V> {
     }
 
     /// The value of `key`, which stays in its generation.
-    #[must_use]
     pub fn peek(&self, key: &K) -> Option<&V> {
         self.newer.get(key).or_else(|| self.older.get(key))
     }
@@ -69,13 +67,11 @@ impl<K: Ord, V> GenerationCache<K, V> {
     }
 
     /// The number of entries in both generations.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.newer.len() + self.older.len()
     }
 
     /// Whether there is no entry.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -8,7 +8,6 @@ pub struct Hex128(pub u128);
 
 impl Hex128 {
     /// The digits in ASCII.
-    #[must_use]
     pub fn digits(self) -> [u8; 32] {
         let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
         let mut digits = [0; 32];

@@ -66,7 +66,6 @@ impl HostedTool {
     ];
 
     /// The name in files and records.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::CodeExecution => "code_execution",
@@ -84,13 +83,11 @@ impl HostedTool {
     }
 
     /// The inverse of [`Self::as_str`].
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|tool| tool.as_str() == name)
     }
 
     /// The tool of which this one is a cheaper grade, or else itself.
-    #[must_use]
     pub const fn highest_grade(self) -> Self {
         if matches!(self, Self::ImageGenerationMedium | Self::ImageGenerationLow) {
             Self::ImageGeneration
@@ -109,7 +106,6 @@ impl ToolUses {
     pub const NONE: Self = Self([0; HostedTool::ALL.len()]);
 
     /// The uses of `tool`.
-    #[must_use]
     pub fn get(&self, tool: HostedTool) -> u64 {
         self.0.get(tool as usize).copied().map_or(0, u64::from)
     }

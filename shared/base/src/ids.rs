@@ -62,13 +62,11 @@ macro_rules! name {
 
         impl $type {
             /// The reserved name `_mesh`, used on receipts that are charged to no caller.
-            #[must_use]
             pub fn mesh() -> Self {
                 Self("_mesh".into())
             }
 
             /// The name as a string.
-            #[must_use]
             #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -235,7 +233,6 @@ pub struct KeyHash(pub [u8; 32]);
 
 impl KeyHash {
     /// From a key's SHA-256.
-    #[must_use]
     pub fn of_digest(sha256: &[u8]) -> Self {
         Self(sha256.first_chunk().copied().unwrap_or_default())
     }
@@ -258,14 +255,12 @@ impl UserHash {
     pub const MAX_NAME_BYTES: usize = 256;
 
     /// From the first bytes of a name's SHA-256, the highest bit set.
-    #[must_use]
     pub fn of_digest(sha256: &[u8]) -> Self {
         let first = sha256.first_chunk::<8>().copied().unwrap_or_default();
         Self(u64::from_be_bytes(first) | (1 << 63))
     }
 
     /// From the SHA-256 of a person's issuer and subject. Its highest bits are 01, so no name that a client sends has it.
-    #[must_use]
     pub fn of_person(sha256: &[u8]) -> Self {
         Self(Self::of_digest(sha256).0 >> 1)
     }
@@ -284,13 +279,11 @@ pub struct RequestId(pub u128);
 
 impl RequestId {
     /// An identifier for a call that started at `wall`, made unique by `random`.
-    #[must_use]
     pub const fn new(wall: super::WallMs, random: u128) -> Self {
         Self(((wall.as_millis() as u128) << 80) | (random >> 48))
     }
 
     /// The identifier as it is displayed.
-    #[must_use]
     pub fn to_ascii(self) -> [u8; 36] {
         let mut text = *b"req_00000000000000000000000000000000";
         let [_, _, _, _, digits @ ..] = &mut text;
@@ -331,7 +324,6 @@ pub enum Role {
 
 impl Role {
     /// The role as certificates spell it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Central => "central",
@@ -362,19 +354,16 @@ impl FromStr for Role {
 
 impl BudgetId {
     /// The account of the end user with this non-zero hash.
-    #[must_use]
     pub fn of_user(self, user: u64) -> Self {
         Self(u128::from(user) << 64 | self.budget().0)
     }
 
     /// The budget that this account belongs to.
-    #[must_use]
     pub const fn budget(self) -> Self {
         Self(self.0 & ((1 << 64) - 1))
     }
 
     /// The hash of the account's end user; 0 unless the budget is per user.
-    #[must_use]
     pub fn user(self) -> u64 {
         u64::try_from(self.0 >> 64).unwrap_or_default()
     }

@@ -14,7 +14,6 @@ macro_rules! mutants {
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
             /// The mutant's command-line name.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)* }
             }
@@ -221,7 +220,6 @@ macro_rules! mutant {
 
 /// Whether `mutant` is planted in this thread; never without the feature `mutants`.
 #[cfg(not(feature = "mutants"))]
-#[must_use]
 pub const fn is_planted(_mutant: Mutant) -> bool {
     false
 }
@@ -255,7 +253,6 @@ mod planted {
     }
 
     /// Whether `mutant` is planted in this thread.
-    #[must_use]
     pub fn is_planted(mutant: Mutant) -> bool {
         PLANTED.get() == Some(mutant)
     }

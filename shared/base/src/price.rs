@@ -117,7 +117,6 @@ const REGIONAL_PER_MILLE: u32 = 1_100;
 impl Rates {
     /// The cost of `usage`, rounded up once and saturating. A token that the upstream reported as two kinds is charged
     /// as the first of them, in the order of the fields of [`Usage`].
-    #[must_use]
     pub fn cost(&self, usage: &Usage) -> NanoUsd {
         if usage.regional == Some(true) {
             return self.scaled(REGIONAL_PER_MILLE).cost(&Usage { regional: None, ..*usage });
@@ -225,14 +224,12 @@ impl ExtraPrices {
     }
 
     /// The fee of one use. A grade never costs more than the highest one, which the hold assumes.
-    #[must_use]
     pub fn fee(&self, tool: HostedTool) -> Option<NanoUsd> {
         let highest = self.tools.get(&tool.highest_grade())?;
         Some(*self.tools.get(&tool).map_or(highest, |own| own.min(highest)))
     }
 
     /// The sum of the fees of `usage`, saturating.
-    #[must_use]
     pub fn fees(&self, usage: &Usage) -> NanoUsd {
         let mut uses = usage.tool_uses;
         uses.set(HostedTool::GroundedPrompt, usage.web_searches.min(1).into());
@@ -244,20 +241,17 @@ impl ExtraPrices {
 
 impl PriceVersion {
     /// The cost of `usage`.
-    #[must_use]
     pub fn cost(&self, usage: &Usage) -> NanoUsd {
         self.reported_cost(usage)
             .unwrap_or_else(|| self.cost_at_rates(usage).saturating_add(self.extras.fees(usage)))
     }
 
     /// The cost that the provider reported, if this price charges it.
-    #[must_use]
     pub fn reported_cost(&self, usage: &Usage) -> Option<NanoUsd> {
         usage.reported_cost.filter(|_cost| self.extras.reported_cost == Some(true))
     }
 
     /// Whether web searches have a price, by the query or by the response.
-    #[must_use]
     pub fn prices_searches(&self) -> bool {
         self.rates.web_search.is_some() || self.extras.fee(HostedTool::GroundedPrompt).is_some()
     }
@@ -270,7 +264,6 @@ impl PriceVersion {
 
     /// The nano-dollars by which the upstream's prompt cache lowered the cost of `usage`. Negative if writing to the
     /// cache cost more than reading from it saved.
-    #[must_use]
     pub fn prompt_cache_saving(&self, usage: &Usage) -> i64 {
         let uncached = Usage { cached_input: Tokens(0), cache_write: Tokens(0), ..*usage };
         let cost = |usage| i64::try_from(self.cost_at_rates(usage).0).unwrap_or(i64::MAX);
@@ -279,7 +272,6 @@ impl PriceVersion {
 
     /// The maximum cost of a call that uses at most `max_usage`, for any kinds of tokens and any long-input tier. It
     /// covers the standard service tier and that of `max_usage`, and one-hour cache writes if `max_usage` has any.
-    #[must_use]
     pub fn upper_bound(&self, max_usage: &Usage) -> NanoUsd {
         let with_hour = max_usage.cache_write_1h > Tokens(0);
         let bound = |service| {
@@ -295,13 +287,11 @@ impl PriceVersion {
     }
 
     /// The rates of a service tier, if it has its own.
-    #[must_use]
     pub fn service_price(&self, tier: ServiceTier) -> Option<&ServicePrice> {
         self.service_tiers.iter().find(|price| price.tier == tier)
     }
 
     /// The standard token rates multiplied by `per_mille` thousandths, as the price of `tier`.
-    #[must_use]
     pub fn scaled(&self, tier: ServiceTier, per_mille: u32) -> ServicePrice {
         let long =
             |long: &LongInputTier| LongInputTier { above: long.above, rates: long.rates.scaled(per_mille) };
@@ -327,19 +317,16 @@ impl PriceVersion {
     }
 
     /// Whether no token costs anything, in any tier.
-    #[must_use]
     pub fn is_free_by_token(&self) -> bool {
         self.all_rates().all(|rates| rates.worst_case(true).input == NanoUsd(0)) && self.is_free_by_output()
     }
 
     /// Whether no output token costs anything, in any tier.
-    #[must_use]
     pub fn is_free_by_output(&self) -> bool {
         self.all_rates().all(|rates| rates.worst_case(false).output == NanoUsd(0))
     }
 
     /// Whether calls are charged by how long they take.
-    #[must_use]
     pub fn counts_seconds(&self) -> bool {
         self.all_rates().any(|rates| rates.second.0 > 0)
     }
@@ -360,13 +347,11 @@ impl PriceVersion {
 
 impl Price {
     /// A price without tiers or versions.
-    #[must_use]
     pub fn flat(rates: Rates) -> Self {
         Self { versions: vec![PriceVersion { rates, ..PriceVersion::default() }] }
     }
 
     /// The version in effect at a given time; `None` before the first one.
-    #[must_use]
     pub fn at(&self, instant: WallMs) -> Option<&PriceVersion> {
         let applies = |version: &&PriceVersion| {
             version.from <= instant
@@ -379,7 +364,6 @@ impl Price {
     }
 
     /// A time for which [`Price::at`] gives the same version as for `instant`: its start, or the minute's if the price has hours.
-    #[must_use]
     pub fn version_time(&self, instant: WallMs) -> Option<WallMs> {
         let from = self.at(instant)?.from;
         let minute = WallMs::from_millis(instant.as_millis() / MINUTE_MS * MINUTE_MS);

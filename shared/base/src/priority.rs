@@ -31,7 +31,6 @@ impl Priority {
     pub const ALL: [Self; 2] = [Self::Interactive, Self::Batch];
 
     /// The name in configuration, headers and metrics.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Interactive => "interactive",

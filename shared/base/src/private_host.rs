@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 /// Whether a host name in lower case, or an address, belongs to a private network.
-#[must_use]
 pub fn is_private_host(host: &str) -> bool {
     match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(IpAddr::V4(ip)) => {

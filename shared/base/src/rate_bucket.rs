@@ -21,13 +21,11 @@ pub struct RateBucket {
 
 impl RateBucket {
     /// A full bucket. `span` is at most 584 years; a limit of 0 allows nothing.
-    #[must_use]
     pub fn new(limit: u64, span: Duration) -> Self {
         Self { limit, span: u64::try_from(span.as_nanos()).unwrap_or(u64::MAX), used: 0, at: Mono::ZERO }
     }
 
     /// The units allowed per span.
-    #[must_use]
     pub const fn limit(&self) -> u64 {
         self.limit
     }
@@ -54,7 +52,6 @@ impl RateBucket {
 
     /// The time at which `amount` is allowed if nothing else is taken first: `now` if immediately, [`Mono::FAR`] if
     /// never. An amount above the limit needs a full bucket, and an amount of 0 needs one free unit.
-    #[must_use]
     pub fn available_at(&self, amount: u64, now: Mono) -> Mono {
         if self.limit == 0 {
             return Mono::FAR;
@@ -68,7 +65,6 @@ impl RateBucket {
     }
 
     /// Whether a line of a batch can take `amount` and leave the [`batch_reserve`].
-    #[must_use]
     pub fn has_spare(&self, amount: u64, now: Mono) -> bool {
         self.available_at(amount.saturating_add(batch_reserve(self.limit)), now) <= now
     }
@@ -97,14 +93,12 @@ impl RateBucket {
     }
 
     /// The whole units that are available now.
-    #[must_use]
     pub fn remaining(&self, now: Mono) -> u64 {
         let left = self.scaled(self.limit).saturating_sub(self.used_at(now));
         u64::try_from(left / u128::from(self.span.max(1))).unwrap_or(u64::MAX)
     }
 
     /// The time at which the bucket is full if nothing more is taken.
-    #[must_use]
     pub fn full_at(&self) -> Mono {
         self.refilled_at(self.at, self.used)
     }
@@ -129,7 +123,6 @@ impl RateBucket {
 }
 
 /// The part of a limit that the lines of batches leave to other requests.
-#[must_use]
 pub const fn batch_reserve(limit: u64) -> u64 {
     limit / 4
 }

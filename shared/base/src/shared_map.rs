@@ -30,25 +30,21 @@ pub struct SharedMap<K, V> {
 
 impl<K, V> SharedMap<K, V> {
     /// An empty map.
-    #[must_use]
     pub fn new() -> Self {
         Self { root: Arc::new(Node::Leaf(Vec::new())), len: 0 }
     }
 
     /// The number of entries.
-    #[must_use]
     pub const fn len(&self) -> usize {
         self.len
     }
 
     /// Whether there are no entries.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// The entries in key order.
-    #[must_use]
     pub fn iter(&self) -> Iter<'_, K, V> {
         Iter::new(&self.root)
     }

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 const MAX_BYTES: usize = 128;
 
 /// `text` with `+` for a space, `_` for other punctuation that names lack, and `uXXXX` for a character beyond ASCII.
-#[must_use]
 pub fn model_name(text: &str) -> Cow<'_, str> {
     let is_kept = |c: char| {
         c.is_ascii_alphanumeric()

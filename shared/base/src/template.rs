@@ -10,7 +10,6 @@ pub fn names(mut text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The placeholder's name, if `text` consists of exactly one placeholder.
-#[must_use]
 pub fn sole_placeholder(text: &str) -> Option<&str> {
     split(text).and_then(|(before, name, rest)| (before.is_empty() && rest.is_empty()).then_some(name))
 }

@@ -20,7 +20,6 @@ pub struct TenantId {
 
 impl TenantId {
     /// Makes a hash differ between the tenants of one name. Generation 0 leaves it unchanged.
-    #[must_use]
     pub fn scope<const N: usize>(&self, mut hash: [u8; N]) -> [u8; N] {
         hash.iter_mut().zip(self.generation.to_le_bytes()).for_each(|(byte, mask)| *byte ^= mask);
         hash

@@ -65,38 +65,32 @@ struct Entry<V, T> {
 
 impl<K: Clone + Ord, V, T: Copy + Ord> TenantLru<K, V, T> {
     /// An empty table.
-    #[must_use]
     pub fn new(max_bytes: usize, max_tenant_bytes: usize) -> Self {
         let (tenants, by_size) = Default::default();
         Self { max_bytes, max_tenant_bytes, tenants, by_size, bytes: 0, count: 0, uses: 0 }
     }
 
     /// An empty table, all of which one tenant may use while no other needs it.
-    #[must_use]
     pub fn with_capacity(max_bytes: usize) -> Self {
         Self::new(max_bytes, max_bytes)
     }
 
     /// The size of all entries.
-    #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// The number of entries.
-    #[must_use]
     pub const fn count(&self) -> usize {
         self.count
     }
 
     /// Whether an entry of this size is within both limits.
-    #[must_use]
     pub fn can_hold(&self, bytes: usize) -> bool {
         bytes <= self.max_bytes.min(self.max_tenant_bytes)
     }
 
     /// The tenants that have entries.
-    #[must_use]
     pub fn tenants(&self) -> Vec<TenantName> {
         self.tenants.keys().cloned().collect()
     }
@@ -120,7 +114,6 @@ impl<K: Clone + Ord, V, T: Copy + Ord> TenantLru<K, V, T> {
     }
 
     /// A value and the time of its last use. This is not a use.
-    #[must_use]
     pub fn peek(&self, tenant: &TenantName, key: &K) -> Option<(&V, T)> {
         self.tenants.get(tenant)?.by_key.get(key).map(|entry| (&entry.value, entry.used.0))
     }
@@ -201,7 +194,6 @@ impl<K: Clone + Ord, V, T: Copy + Ord> TenantLru<K, V, T> {
     }
 
     /// The entry to remove next, until the limits hold with `incoming` more bytes of `tenant`.
-    #[must_use]
     pub fn next_eviction(&self, tenant: &TenantName, incoming: usize) -> Option<Eviction<K>> {
         let own = self.tenants.get(tenant).map(|partition| (partition.bytes + incoming, tenant));
         let is_tenant_full = own.is_some_and(|(bytes, _tenant)| bytes > self.max_tenant_bytes);

@@ -16,19 +16,16 @@ impl Mono {
     pub const FAR: Self = Self(u64::MAX);
 
     /// An instant `ns` nanoseconds after the host's start.
-    #[must_use]
     pub const fn from_nanos(ns: u64) -> Self {
         Self(ns)
     }
 
     /// Nanoseconds since the host's start.
-    #[must_use]
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
     /// Time from `earlier` to `self`, zero when `earlier` is later.
-    #[must_use]
     #[inline]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
@@ -64,25 +61,21 @@ pub struct WallMs(u64);
 
 impl WallMs {
     /// The wall instant `ms` milliseconds after the epoch.
-    #[must_use]
     pub const fn from_millis(ms: u64) -> Self {
         Self(ms)
     }
 
     /// Milliseconds since the epoch.
-    #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 
     /// The instant `after` later, saturating.
-    #[must_use]
     pub fn plus(self, after: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(after.as_millis()).unwrap_or(u64::MAX)))
     }
 
     /// Time from `earlier` to `self`, zero when `earlier` is later.
-    #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }

@@ -24,7 +24,6 @@ pub struct Tokens(pub u64);
 
 impl Tokens {
     /// The sum, or the largest count when it does not fit.
-    #[must_use]
     pub const fn saturating_add(self, other: Self) -> Self {
         Self(self.0.saturating_add(other.0))
     }
@@ -50,7 +49,6 @@ pub struct NanoUsd(pub u64);
 
 impl NanoUsd {
     /// The sum, or the largest amount when it does not fit.
-    #[must_use]
     pub const fn saturating_add(self, other: Self) -> Self {
         Self(self.0.saturating_add(other.0))
     }
@@ -88,7 +86,6 @@ pub enum Unit {
 
 impl Unit {
     /// The unit as files and labels spell it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Requests => "requests",
@@ -100,7 +97,6 @@ impl Unit {
     }
 
     /// Formats `amount` of this unit for an operator.
-    #[must_use]
     pub fn show(self, amount: Amount) -> String {
         match self {
             Self::Requests => format!("{} requests", amount.0),
@@ -135,19 +131,16 @@ impl Amount {
     pub const ZERO: Self = Self(0);
 
     /// The sum, or the largest amount when it does not fit.
-    #[must_use]
     pub const fn saturating_add(self, other: Self) -> Self {
         Self(self.0.saturating_add(other.0))
     }
 
     /// The difference, or zero.
-    #[must_use]
     pub const fn saturating_sub(self, other: Self) -> Self {
         Self(self.0.saturating_sub(other.0))
     }
 
     /// The sum, or `None` when it does not fit.
-    #[must_use]
     pub const fn checked_add(self, other: Self) -> Option<Self> {
         match self.0.checked_add(other.0) {
             Some(sum) => Some(Self(sum)),
@@ -156,7 +149,6 @@ impl Amount {
     }
 
     /// The difference, or `None` when `other` is larger.
-    #[must_use]
     pub const fn checked_sub(self, other: Self) -> Option<Self> {
         match self.0.checked_sub(other.0) {
             Some(rest) => Some(Self(rest)),

@@ -127,7 +127,6 @@ impl ServiceTier {
     pub const ALL: [Self; 5] = [Self::Standard, Self::Flex, Self::Priority, Self::Fast, Self::Ultrafast];
 
     /// The name in files and records.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Standard => "standard",
@@ -139,7 +138,6 @@ impl ServiceTier {
     }
 
     /// The inverse of [`Self::as_str`].
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|tier| tier.as_str() == name)
     }
@@ -168,7 +166,6 @@ impl Usage {
     };
 
     /// Plain tokens, of no special kind.
-    #[must_use]
     pub const fn of_text(input: Tokens, output: Tokens) -> Self {
         Self {
             input,

@@ -12,19 +12,16 @@ const MAX_MATCH_BYTES: usize = 127;
 
 impl ModelName {
     /// The text before the `*`; `None` unless the name is a pattern.
-    #[must_use]
     pub fn wildcard_prefix(&self) -> Option<&str> {
         self.as_str().strip_suffix(WILDCARD)
     }
 
     /// Whether the name is a pattern.
-    #[must_use]
     pub fn is_pattern(&self) -> bool {
         self.wildcard_prefix().is_some()
     }
 
     /// Whether `name` is this name, or matches this pattern.
-    #[must_use]
     pub fn covers(&self, name: &str) -> bool {
         match self.wildcard_prefix() {
             Some(prefix) => name.len() > prefix.len() && name.starts_with(prefix),
@@ -35,7 +32,6 @@ impl ModelName {
 
 /// Whether `part` may stand for `*` in an upstream's model name: it has the characters of a model name, and each of its
 /// segments between slashes begins with a letter, a digit or `@`. That excludes `..`, empty segments, queries and escapes.
-#[must_use]
 pub fn is_safe_match(part: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:@+".contains(&byte);
     let is_segment = |segment: &str| {
@@ -46,7 +42,6 @@ pub fn is_safe_match(part: &str) -> bool {
 }
 
 /// The upstream name for a matched `part`: `template` with the part in place of its `*`. `None` if that name is unsafe.
-#[must_use]
 pub fn fill(template: &str, part: &str) -> Option<String> {
     let (before, after) = template.split_once(WILDCARD)?;
     // A part that continues a segment, as `-mini` does after `gpt-4o`, may begin with any plain character.
@@ -60,13 +55,11 @@ pub fn fill(template: &str, part: &str) -> Option<String> {
 }
 
 /// The name without a final date, such as `-20250101` or `-2025-01-01`; `None` if it has none.
-#[must_use]
 pub fn undated(name: &str) -> Option<&str> {
     ["-20######", "-20##-##-##"].into_iter().find_map(|shape| without_suffix(name, shape))
 }
 
 /// The name without a final date, `-latest` or a version such as `-0613`; `None` if it has none.
-#[must_use]
 pub fn unversioned(name: &str) -> Option<&str> {
     undated(name).or_else(|| {
         ["@20######", "-####", "-latest"].into_iter().find_map(|shape| without_suffix(name, shape))

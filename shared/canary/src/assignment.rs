@@ -29,7 +29,6 @@ pub struct Assignment {
 impl Assignment {
     /// Assigns a user. A larger share only adds users to the canary. Edges of different releases must agree, so the hash
     /// never changes.
-    #[must_use]
     pub fn of(rollout: &CanaryRollout, tenant: &TenantName, subject: Subject) -> Self {
         let start = mix_text(rollout.seed, tenant.as_str());
         let user = match subject {

@@ -37,7 +37,6 @@ pub enum HoldReason {
 
 impl Gate {
     /// The reason to hold the step; `None` if the rollout may go on.
-    #[must_use]
     pub fn check(self, findings: &Findings, settings: &CheckSettings) -> Option<HoldReason> {
         let counted = findings.total.canary.credited;
         if counted < self.min_calls.into() {

@@ -23,7 +23,6 @@ pub struct Findings {
 
 impl Findings {
     /// Compares the arms within each region. `reports` has the counts of each edge process, with its region.
-    #[must_use]
     pub fn of<'a, R: Ord>(share: u16, reports: impl Iterator<Item = (R, &'a PeriodCounts)> + Clone) -> Self {
         let mut regions = BTreeMap::<R, PeriodCounts>::new();
         let mut total = PeriodCounts::default();
@@ -45,25 +44,21 @@ impl Findings {
     }
 
     /// The likelihood ratio at which a check aborts the rollout. Failures get the largest part of the error probability.
-    #[must_use]
     pub const fn limit(check: RolloutCheck) -> f64 {
         if matches!(check, RolloutCheck::Failures) { 400.0 } else { 3_000.0 }
     }
 
     /// The likelihood ratio of a check, at most 10¹².
-    #[must_use]
     pub fn evidence(&self, check: RolloutCheck) -> f64 {
         self.log_ratios.get(check as usize).map_or(1.0, |log| log.exp().min(1e12))
     }
 
     /// The counts of a check in the baseline's arm and in the canary's.
-    #[must_use]
     pub fn counts(&self, check: RolloutCheck) -> [CheckCounts; 2] {
         [&self.total.baseline, &self.total.canary].map(|arm| of_check(arm, check))
     }
 
     /// The first check that finds the canary worse.
-    #[must_use]
     pub fn failed_check(&self, settings: &CheckSettings) -> Option<RolloutCheck> {
         enabled(settings).find(|check| self.evidence(*check) >= Self::limit(*check))
     }

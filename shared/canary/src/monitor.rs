@@ -105,7 +105,6 @@ const fn event_cap(check: RolloutCheck) -> u8 {
 
 impl ArmMonitor {
     /// The counts of the current period.
-    #[must_use]
     pub const fn counts(&self) -> &PeriodCounts {
         &self.counts
     }
@@ -117,7 +116,6 @@ impl ArmMonitor {
     }
 
     /// Whether the canary loses many of its recent calls while the baseline does not. This needs no second user.
-    #[must_use]
     pub const fn is_canary_unavailable(&self) -> bool {
         self.canary_outage >= OUTAGE_SCORE && self.baseline_outage < OUTAGE_SCORE / 4
     }

@@ -13,7 +13,6 @@ thread_local! {
 }
 
 /// Returns `None` only if zstd lacks memory.
-#[must_use]
 pub fn compress(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut frame = Vec::with_capacity(zstd_safe::compress_bound(bytes.len()));
     COMPRESSOR.with_borrow_mut(|context| context.compress(&mut frame, bytes, LEVEL)).ok()?;
@@ -21,7 +20,6 @@ pub fn compress(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns `None` if the frame is damaged or holds more than `max_bytes`. It never allocates more than that.
-#[must_use]
 pub fn decompress(frame: &[u8], max_bytes: usize) -> Option<Vec<u8>> {
     let len = usize::try_from(zstd_safe::get_frame_content_size(frame).ok()??).ok()?;
     let mut bytes = (len <= max_bytes).then(|| Vec::with_capacity(len))?;

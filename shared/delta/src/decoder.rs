@@ -29,7 +29,6 @@ pub struct BodyDecoder {
 
 impl BodyDecoder {
     /// Allocates `len` bytes, which the caller has checked against its limits.
-    #[must_use]
     pub fn new(len: usize) -> Self {
         Self { len, body: Vec::with_capacity(len), failed: VecDeque::new() }
     }
@@ -80,19 +79,16 @@ impl BodyDecoder {
     }
 
     /// Whether each block has arrived at least once.
-    #[must_use]
     pub const fn has_every_block(&self) -> bool {
         self.body.len() == self.len
     }
 
     /// The offsets of the blocks that must be sent again, in this order and without references.
-    #[must_use]
     pub fn failed_offsets(&self) -> Vec<usize> {
         self.failed.iter().map(|range| range.start).collect()
     }
 
     /// The body, if every block of it has been verified.
-    #[must_use]
     pub fn finish(self) -> Option<Vec<u8>> {
         (self.has_every_block() && self.failed.is_empty()).then_some(self.body)
     }

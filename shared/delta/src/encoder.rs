@@ -20,7 +20,6 @@ const NORMAL_CHUNK_BYTES: usize = 4 * 1024;
 pub struct ChunkScope([u8; blake3::KEY_LEN]);
 
 impl ChunkScope {
-    #[must_use]
     pub fn new(tenant: &TenantId, key: &Name) -> Self {
         let owner = format!("{} {} {key}", tenant.name, tenant.generation);
         Self(blake3::derive_key("portolan chunk id 1", owner.as_bytes()))
@@ -49,13 +48,11 @@ pub struct PlannedBlock<'a> {
 
 impl<'a> BodyEncoder<'a> {
     /// The body is the concatenation of `parts`. Without a `scope` it is only compressed, and has no chunks to retain.
-    #[must_use]
     pub fn new(parts: &'a [Bytes], scope: Option<ChunkScope>) -> Self {
         Self { parts, len: parts.iter().map(Bytes::len).sum(), scope }
     }
 
     /// The block that starts at `offset`; `None` at the end of the body.
-    #[must_use]
     pub fn block_at(&self, offset: usize) -> Option<PlannedBlock<'a>> {
         let remaining = self.len.checked_sub(offset).filter(|remaining| *remaining > 0)?;
         let window = self.window(offset, remaining.min(MAX_BLOCK_BYTES));
@@ -97,7 +94,6 @@ impl<'a> BodyEncoder<'a> {
 
 impl PlannedBlock<'_> {
     /// The offset of the next block.
-    #[must_use]
     pub const fn end(&self) -> usize {
         self.offset + self.len
     }
@@ -117,7 +113,6 @@ impl PlannedBlock<'_> {
     }
 
     /// The block as it is sent.
-    #[must_use]
     pub fn encode(self) -> Bytes {
         let Self { offset, len, window, chunks } = self;
         let bytes = window.get(..len).unwrap_or_default();

@@ -24,7 +24,6 @@ pub struct ChunkIndex {
 }
 
 impl ChunkIndex {
-    #[must_use]
     pub fn new(max_bytes: usize) -> Self {
         Self { known: TenantLru::with_capacity(max_bytes), horizons: BTreeMap::new() }
     }

@@ -24,13 +24,11 @@ pub struct ChunkStore {
 }
 
 impl ChunkStore {
-    #[must_use]
     pub fn new(max_bytes: usize, now: Mono) -> Self {
         Self { chunks: TenantLru::with_capacity(max_bytes), created: now, lost_until: BTreeMap::new() }
     }
 
     /// The memory in use.
-    #[must_use]
     pub const fn bytes(&self) -> usize {
         self.chunks.bytes()
     }
@@ -55,7 +53,6 @@ impl ChunkStore {
 
     /// The store has every chunk of the tenant that was used within this time. Senders refer to no older ones, so that a
     /// restart or a store that is too small does not cost every conversation a round trip.
-    #[must_use]
     pub fn horizon(&self, tenant: &TenantName, now: Mono) -> Duration {
         now.since(self.lost_until.get(tenant).copied().unwrap_or(self.created)).min(RETENTION)
     }

@@ -43,7 +43,6 @@ pub enum ApiAdapter {
 impl ApiAdapter {
     /// Returns the adapter for a model's dialect and mapping; `None` if the dialect is an [`UpstreamApi`] or a tensor
     /// protocol.
-    #[must_use]
     pub fn for_dialect(dialect: Dialect, mapping: Option<&Arc<Mapping>>) -> Option<Self> {
         match dialect {
             Dialect::Openai
@@ -112,13 +111,11 @@ impl ApiAdapter {
     }
 
     /// Returns the operator's mapping, if this is a mapped API.
-    #[must_use]
     pub fn mapping(&self) -> Option<&Mapping> {
         if let Self::Mapped(mapping) = self { Some(mapping) } else { None }
     }
 
     /// Returns the usage in a failed response, such as one whose status is `failed`.
-    #[must_use]
     pub fn usage_of_failure(&self, body: &[u8]) -> Option<base::Usage> {
         let mut builder = EventBuilder::default();
         // The readers record usage before they reject a body.
@@ -160,7 +157,6 @@ impl ApiAdapter {
 
     /// Parses an error body; `None` if it holds no error. The error's `status`, if set, takes precedence over the HTTP
     /// status.
-    #[must_use]
     pub fn upstream_error(&self, body: &[u8]) -> Option<UpstreamError> {
         let described = match self {
             Self::Bedrock | Self::Cohere | Self::Ollama => None,

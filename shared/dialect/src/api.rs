@@ -68,7 +68,6 @@ impl ClientApi {
     pub const ALL: [Self; 4] = [Self::Openai, Self::Anthropic, Self::Gemini, Self::Responses];
 
     /// Returns the name used in records, metrics and documentation.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Openai => "openai",
@@ -79,7 +78,6 @@ impl ClientApi {
     }
 
     /// Creates an empty loss report that uses this API's field paths.
-    #[must_use]
     pub const fn losses(self) -> LossReport {
         LossReport::new(match self {
             Self::Openai => openai::chat::field_path,
@@ -128,7 +126,6 @@ impl ClientApi {
     }
 
     /// Writes a token count response.
-    #[must_use]
     pub fn write_token_count(self, tokens: u64) -> Vec<u8> {
         match self {
             Self::Openai | Self::Anthropic => anthropic::write_token_count(tokens),
@@ -140,7 +137,6 @@ impl ClientApi {
     }
 
     /// Writes a non-streaming response.
-    #[must_use]
     pub fn write_response(self, answer: &ChatResponse, stamp: &ResponseDefaults) -> Vec<u8> {
         match self {
             Self::Openai => openai::chat::write_response(answer, &stamp.openai()),
@@ -152,7 +148,6 @@ impl ClientApi {
 
     /// Builds an error body. `param` is the offending field; `retry` is the retry delay, for APIs that put it in the
     /// body.
-    #[must_use]
     pub fn error_body(
         self,
         code: Code,
@@ -170,7 +165,6 @@ impl ClientApi {
 
 impl ClientFormat {
     /// Builds the error event that ends a stream in which nothing has been written yet.
-    #[must_use]
     pub fn error_event(self, code: Code, message: &str) -> Bytes {
         match self.api {
             ClientApi::Openai => openai::error_event(code, message),
@@ -186,7 +180,6 @@ impl ClientFormat {
     }
 
     /// Returns bytes to send between complete events so that an idle connection is not considered dead.
-    #[must_use]
     pub const fn keep_alive(self) -> Bytes {
         Bytes::from_static(match self.api {
             // An SSE comment (WHATWG HTML §9.2.6), which parsers ignore.
@@ -198,7 +191,6 @@ impl ClientFormat {
     }
 
     /// The media type of a stream.
-    #[must_use]
     pub const fn media_type(self) -> &'static str {
         match self.framing {
             ResponseFraming::Sse => "text/event-stream",
@@ -248,7 +240,6 @@ enum ClientStreamWriter {
 
 impl StreamTranslator {
     /// Creates a translator for one stream from `target` to `form`. `max_event` is the maximum event size in bytes.
-    #[must_use]
     pub fn new(target: UpstreamApi, form: ClientFormat, stamp: &ResponseDefaults, max_event: usize) -> Self {
         let writer = match form.api {
             ClientApi::Openai => ClientStreamWriter::Openai(openai::chat::OpenaiStreamWriter::new(
@@ -283,7 +274,6 @@ impl StreamTranslator {
 
     /// Restores the tool names and ids that were replaced in the request. If `is_verbatim`, each push holds complete
     /// events in the client's format, and their other bytes are kept.
-    #[must_use]
     pub fn restoring(self, names: ReplacedNames, is_verbatim: bool) -> Self {
         Self { names, is_verbatim, ..self }
     }
@@ -360,7 +350,6 @@ impl StreamTranslator {
     }
 
     /// Returns the error events that end a failed stream.
-    #[must_use]
     pub fn fail(&mut self, code: Code, message: &str) -> Bytes {
         let mut out = Vec::new();
         match &mut self.writer {

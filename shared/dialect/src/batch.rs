@@ -48,7 +48,6 @@ enum BatchInputs {
 impl BatchItem {
     /// Parses a request in the upstream's dialect. `json_length` is its [`rest::JSON_LENGTH_HEADER`]. Returns `None` if
     /// it must be sent alone.
-    #[must_use]
     pub fn read(
         operation: Operation,
         dialect: Dialect,
@@ -73,13 +72,11 @@ impl BatchItem {
     }
 
     /// The part that must equal that of the other requests.
-    #[must_use]
     pub const fn kind(&self) -> &BatchKind {
         &self.kind
     }
 
     /// The number of texts or rows.
-    #[must_use]
     pub const fn inputs(&self) -> usize {
         match self.inputs {
             BatchInputs::Embeddings(count, _) | BatchInputs::Tensors(count, _) => count,
@@ -125,7 +122,6 @@ fn read_embeddings(field: &str, body: &Bytes) -> Option<(CommonPart, BatchInputs
 }
 
 /// Writes one request with the inputs of all `items`, which must be of one kind.
-#[must_use]
 pub fn join(items: &[&BatchItem]) -> Option<RestBody> {
     let BatchKind { dialect, common } = &items.first()?.kind;
     match common {
@@ -157,7 +153,6 @@ pub fn join(items: &[&BatchItem]) -> Option<RestBody> {
 
 /// Splits the response to the [joined](join) `items`. An embeddings response is in OpenAI's format, and each part reports
 /// its entry of `shares`. Returns `None` unless the response has exactly one result for each input.
-#[must_use]
 pub fn split(
     items: &[&BatchItem],
     (body, json_length): (&Bytes, Option<&[u8]>),

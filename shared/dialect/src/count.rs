@@ -62,7 +62,6 @@ pub enum CountEndpoint {
 
 impl CountEndpoint {
     /// The endpoint of the provider that serves `model`. Other services that imitate an API may only estimate.
-    #[must_use]
     pub fn of(model: &Model) -> Option<Self> {
         model.provider.as_ref().filter(|_provider| model.replicas.is_empty())?;
         match (model.dialect, model.profile.traits.service.as_deref()) {
@@ -76,7 +75,6 @@ impl CountEndpoint {
 
     /// The endpoint's path, with the placeholder and the query of the model's own `chat_path` if it has one. `None` if
     /// that path is not the API's, as for Claude at Vertex AI.
-    #[must_use]
     pub fn path(self, chat_path: Option<&str>) -> Option<String> {
         let (default, of_chat, of_count) = match self {
             Self::Openai => ("/v1/responses", "/responses", "/responses/input_tokens"),
@@ -91,7 +89,6 @@ impl CountEndpoint {
     }
 
     /// The request that counts `chat`, which is a request for `model`. `None` if a part of its input would be left out.
-    #[must_use]
     pub fn write(self, chat: &[u8], model: &str) -> Option<Bytes> {
         let mut request = RawObject::parse(chat)?;
         let mut count = RawObject::default();
@@ -115,7 +112,6 @@ impl CountEndpoint {
     }
 
     /// The count in a successful response. No request has zero tokens.
-    #[must_use]
     pub fn read(self, response: &[u8]) -> Option<Tokens> {
         let count = match self {
             Self::Openai | Self::Anthropic => crate::anthropic::read_token_count(response),

@@ -30,7 +30,6 @@ pub struct ElidedTexts {
 impl ElidedTexts {
     /// Returns the texts, and the request with placeholders; `None` if it has no long text. The client must not be able to
     /// guess `nonce`, or it could move a text past its guardrails and cost bound.
-    #[must_use]
     pub fn take(request: &IndexedJson, nonce: u64) -> Option<(Self, Bytes)> {
         let mut texts = Vec::new();
         for (name, value) in request.root()?.members() {
@@ -54,7 +53,6 @@ impl ElidedTexts {
     }
 
     /// The `converted` request with the texts; `None` unless it has each placeholder once.
-    #[must_use]
     pub fn restore(&self, converted: &[u8]) -> Option<Bytes> {
         let mut unused: Vec<_> = self.spans.iter().map(|span| self.body.get(span.clone())).collect();
         let mut restored =

@@ -62,7 +62,6 @@ fn texts(name: &str, value: &Json<'_>, take: &mut impl FnMut(&str)) {
 
 /// Whether `events` of an upstream's stream report a nonzero input count. Quotes inside JSON strings are escaped, so
 /// generated text cannot match.
-#[must_use]
 pub fn reports_usage(target: UpstreamApi, events: &[u8]) -> bool {
     let [openai, anthropic, gemini] = &*INPUT_COUNTS;
     let finder = match target {
@@ -77,7 +76,6 @@ pub fn reports_usage(target: UpstreamApi, events: &[u8]) -> bool {
 }
 
 /// Whether `events` contain the event that carries a stream's final usage or, in OpenAI's API, follows it.
-#[must_use]
 pub fn has_closing_event(api: ClientApi, events: &[u8]) -> bool {
     static MARKERS: LazyLock<[Finder<'static>; 4]> = LazyLock::new(|| {
         ["\"message_delta\"", "\"finishReason\"", "\"response.completed\"", "\"response.incomplete\""]
@@ -94,14 +92,12 @@ pub fn has_closing_event(api: ClientApi, events: &[u8]) -> bool {
 }
 
 /// Returns a non-streaming response with `usage` set; `None` if the body is not a JSON object.
-#[must_use]
 pub fn response_with_usage(api: ClientApi, body: &[u8], usage: &Usage) -> Option<Bytes> {
     let name = if api == ClientApi::Gemini { "usageMetadata" } else { "usage" };
     with_field(body, name, usage_object(api, usage).to_string().as_bytes()).map(Bytes::from)
 }
 
 /// As [`response_with_usage`] in OpenAI's API, for a `usage` that the upstream reported. It is not marked as an estimate.
-#[must_use]
 pub fn chat_response_with_reported_usage(body: &[u8], usage: &Usage) -> Option<Bytes> {
     let mut object = usage_object(ClientApi::Openai, usage);
     object.as_object_mut()?.shift_remove("estimated");
@@ -110,7 +106,6 @@ pub fn chat_response_with_reported_usage(body: &[u8], usage: &Usage) -> Option<B
 
 /// The closing `events` of a stream with `usage`; `None` when they have no place for it. `earlier` are the events before
 /// them, from which a new chunk takes the stream's id.
-#[must_use]
 pub fn events_with_usage(api: ClientApi, earlier: &[u8], events: &[u8], usage: &Usage) -> Option<Bytes> {
     let patched = object_spans(events).into_iter().rev().find_map(|span| {
         let patched = event_with_usage(api, events.get(span.clone())?, usage)?;

@@ -47,7 +47,6 @@ pub struct HistoryTarget<'a> {
 
 impl<'a> HistoryTarget<'a> {
     /// The name under which the model's signatures are tagged.
-    #[must_use]
     pub fn issuer(&self) -> &'a str {
         let traits = self.traits;
         let named = traits.family.as_deref().or(traits.service.as_deref());
@@ -67,7 +66,6 @@ impl<'a> HistoryTarget<'a> {
     }
 
     /// Whether the model takes back reasoning of any kind.
-    #[must_use]
     pub fn takes_reasoning(&self) -> bool {
         let signs = [Dialect::Anthropic, Dialect::Gemini, Dialect::Responses, Dialect::Bedrock];
         self.traits

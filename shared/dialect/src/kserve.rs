@@ -118,7 +118,6 @@ impl InferMessage {
     }
 
     /// Returns the tensors as a JSON object of flat arrays keyed by name, which is the form that mappings point into.
-    #[must_use]
     pub fn to_json_by_name(&self) -> Option<String> {
         let member = |tensor: &InferTensor| {
             Some(format!(
@@ -141,7 +140,6 @@ impl InferMessage {
     }
 
     /// Whether a message-level parameter is `true`.
-    #[must_use]
     pub fn flag(&self, name: &str) -> bool {
         flag(&self.parameters, name) == Some(true)
     }
@@ -178,13 +176,11 @@ impl InferTensor {
 }
 
 /// Splits `MODEL` or `MODEL:VERSION` into model and version.
-#[must_use]
 pub fn split_name(name: &str) -> (&str, &str) {
     name.rsplit_once(':').unwrap_or((name, ""))
 }
 
 /// The reverse of [`split_name`].
-#[must_use]
 pub fn join_name(model: &str, version: &str) -> String {
     if version.is_empty() { model.to_owned() } else { format!("{model}:{version}") }
 }

@@ -63,14 +63,12 @@ pub struct TextSpans {
 
 impl MeasuredRequest {
     /// Measures a chat, token count or embeddings request.
-    #[must_use]
     pub fn of(api: ClientApi, json: &IndexedJson) -> Self {
         let bytes = json.body().len();
         Self::of_remainder(api, json, &Remainder { turns: 0..bytes, bytes })
     }
 
     /// Measures what follows a prefix of the conversation.
-    #[must_use]
     pub fn of_remainder(api: ClientApi, json: &IndexedJson, remainder: &Remainder) -> Self {
         let mut measurement =
             Measurement { api, found: Self::default(), texts: TextSpans::default(), last_role: None };
@@ -87,7 +85,6 @@ impl MeasuredRequest {
     }
 
     /// The features that the request uses, except for a forced tool call and several choices.
-    #[must_use]
     pub fn uses(&self) -> UsedFeatures {
         let reasoning = match self.thinking {
             Some(ReasoningConfig::Effort(effort)) => effort > Effort::Low,
@@ -102,7 +99,6 @@ impl MeasuredRequest {
 
 impl TextSpans {
     /// The texts in the body of `json`, which must be the measured request.
-    #[must_use]
     pub fn in_body<'a>(&self, json: &'a IndexedJson) -> InputTexts<'a> {
         let body = json.text();
         let text = |span: &Range<usize>| body.get(span.clone());

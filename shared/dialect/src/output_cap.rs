@@ -9,7 +9,6 @@ const CAP_FIELDS: [&str; 5] =
 const SETTINGS_FIELDS: [&str; 3] = ["generationConfig", "generation_config", "inferenceConfig"];
 
 /// The request without a cap; `None` if it is no JSON object.
-#[must_use]
 pub fn remove(body: &[u8]) -> Option<Bytes> {
     let mut request = RawObject::parse(body)?;
     CAP_FIELDS.into_iter().for_each(|name| request.remove(name));

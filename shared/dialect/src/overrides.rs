@@ -15,7 +15,6 @@ const HISTORY_FIELDS: [&str; 3] = ["messages", "input", "contents"];
 const MIN_SPLIT_BYTES: usize = 64 * 1024;
 
 /// Applies `overrides` to `body`. A body that is not an object is returned unchanged.
-#[must_use]
 pub fn apply_overrides(body: &Bytes, overrides: &RequestOverrides) -> Bytes {
     if !overrides.changes_body() {
         body.clone()
@@ -25,7 +24,6 @@ pub fn apply_overrides(body: &Bytes, overrides: &RequestOverrides) -> Bytes {
 }
 
 /// The history of a body that is already indexed, as a slice of its buffer.
-#[must_use]
 pub fn indexed_history(json: &IndexedJson) -> Option<Bytes> {
     if json.index_bytes() == 0 {
         return None;
@@ -37,7 +35,6 @@ pub fn indexed_history(json: &IndexedJson) -> Option<Bytes> {
 /// As [`apply_overrides`] for a large body in `parts`, without copying its history. Returns the bytes before the
 /// history, the history, and the bytes after it; `None` unless it lies within one part and stays as it is.
 /// The history is not read either if it is the memory of `indexed`, which is from [`indexed_history`].
-#[must_use]
 pub fn apply_overrides_around_history(
     parts: &[Bytes],
     indexed: Option<&Bytes>,

@@ -51,7 +51,6 @@ const RESPONSES_FIELDS: &[&str; 12] = &[
 impl PassthroughRequest {
     /// Scans a request. Returns `None` if the fields are ambiguous, so that a server might read different values than
     /// the gateway.
-    #[must_use]
     pub fn scan(api: ClientApi, url_params: UrlParams<'_>, json: &IndexedJson) -> Option<Self> {
         match api {
             ClientApi::Anthropic => anthropic(json),
@@ -62,31 +61,26 @@ impl PassthroughRequest {
     }
 
     /// Whether the request asks for a stream.
-    #[must_use]
     pub const fn is_stream(&self) -> bool {
         self.stream
     }
 
     /// The reason why no upstream may receive the request, if there is one.
-    #[must_use]
     pub const fn refusal(&self) -> Option<&ConversionError> {
         self.refusal.as_ref()
     }
 
     /// Returns `body` without what the gateway wrote into its history for other models.
-    #[must_use]
     pub fn clean(&self, body: IndexedJson, losses: &mut LossReport) -> IndexedJson {
         if self.needs_cleaning { passthrough::clean(&body, losses) } else { body }
     }
 
     /// Returns the fields that affect the price.
-    #[must_use]
     pub const fn priced(&self) -> &PricedFields {
         &self.priced
     }
 
     /// Returns the scanned `body` with `model` substituted and the output cap lowered to at most `cap`.
-    #[must_use]
     pub fn patch(&self, body: &Bytes, model: &str, cap: Option<u64>) -> Bytes {
         let mut edits = Edits::default();
         self.add_patch(body, model, cap, &mut edits);
@@ -108,7 +102,6 @@ impl PassthroughRequest {
     }
 
     /// The model, the streaming mode, the output cap and the number of choices.
-    #[must_use]
     pub fn settings(&self) -> ScannedRequest {
         ScannedRequest::of_settings(&self.model, self.stream, self.cap, self.choice_count)
     }

@@ -30,7 +30,6 @@ pub enum StreamShape {
 
 impl StreamShape {
     /// The shape of an operation's stream in a dialect; `None` if it cannot be continued.
-    #[must_use]
     pub const fn of(dialect: Dialect, operation: Operation) -> Option<Self> {
         match (dialect, operation) {
             (Dialect::Openai, Operation::Chat) => Some(Self::Chat),
@@ -64,7 +63,6 @@ pub enum Obstacle {
 
 impl Obstacle {
     /// The name in metrics and records.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::ToolCall => "tool_call",
@@ -81,7 +79,6 @@ impl Obstacle {
 
 /// Adds the field `portolan_continuation` to the first event of `events`, which are in any client's API. `None` if they
 /// have no JSON object. A field reaches SDK users in every API, whereas Gemini's clients fail on a comment.
-#[must_use]
 pub fn mark(events: &[u8], number: u8) -> Option<Bytes> {
     let (before, members) = events.split_at_checked(memchr::memchr(b'{', events)? + 1)?;
     let comma = if members.trim_ascii_start().starts_with(b"}") { "" } else { "," };

@@ -126,13 +126,11 @@ enum PricedFieldKind {
 
 impl PricedFields {
     /// Whether the provider adds stored input, which the body does not bound.
-    #[must_use]
     pub const fn has_stored_input(&self) -> bool {
         self.stored_input
     }
 
     /// Returns the effective output cap at `model`, given the one that the client sent.
-    #[must_use]
     pub fn cap(&self, given: Option<Tokens>, model: &Model) -> Option<Tokens> {
         let zero = self.found.iter().find_map(|field| match field.kind {
             PricedFieldKind::ZeroCap(instead) if !field.is_allowed(model) => Some(instead.map(Tokens)),
@@ -142,7 +140,6 @@ impl PricedFields {
     }
 
     /// Whether the API of `model` has the `flex` tier, and neither the request nor the operator has chosen a tier.
-    #[must_use]
     pub fn allows_flex(&self, model: &Model) -> bool {
         let is_chosen = |name: &&str| {
             self.found.iter().any(|field| field.policy == *name)
@@ -154,7 +151,6 @@ impl PricedFields {
 
     /// The extras that the request can incur at `model`, if they have a price there. See also
     /// [`DestinationModel::max_tool_uses`].
-    #[must_use]
     pub fn extras(
         &self,
         model: &Model,
@@ -241,7 +237,6 @@ impl PricedFields {
 
     /// Adds the missing service tier to the outgoing `body`: the requested tier after a conversion, or the standard
     /// tier if the provider could otherwise choose a more expensive one. Returns `None` if nothing needs adding.
-    #[must_use]
     pub fn with_tier(&self, body: &[u8], to: DestinationModel<'_>, losses: &mut LossReport) -> Option<Bytes> {
         self.tier_edits(body, to, losses).apply(body)
     }

@@ -33,7 +33,6 @@ pub enum EventProgress {
 
 impl EventProgress {
     /// Classifies one complete event. This parses it, so it is not for every event of a stream.
-    #[must_use]
     pub fn of(event: &[u8]) -> Self {
         let event = read_event(event);
         let kind = event.kind.and_then(|kind| str::from_utf8(kind).ok());
@@ -87,7 +86,6 @@ impl Preamble {
     }
 
     /// Whether content has arrived, or the preamble is too long to hold back.
-    #[must_use]
     pub const fn is_over(&self) -> bool {
         self.has_content || self.events > MAX_PREAMBLE_EVENTS || self.bytes > MAX_PREAMBLE_BYTES
     }

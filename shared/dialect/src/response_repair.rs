@@ -63,7 +63,6 @@ enum FenceState {
 
 impl ResponseRepair {
     /// A repair for a response to `client`.
-    #[must_use]
     pub const fn new(client: ClientApi, removes_fences: bool) -> Self {
         Self { client, removes_fences, open: BTreeMap::new(), has_tool_call: false, has_failed: false }
     }

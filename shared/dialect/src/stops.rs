@@ -43,7 +43,6 @@ impl StopSequences {
     }
 
     /// Whether there is no sequence.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -4,7 +4,6 @@ use crate::canon::{ApiFeature, FeatureSupport};
 use crate::{ClientApi, anthropic, bedrock, cohere, gemini, mapped, ollama, openai};
 
 /// Returns a table of each feature's field path in every client API and its support in every upstream API.
-#[must_use]
 pub fn support_table() -> String {
     let mut table = String::from(
         "| what | OpenAI's callers | Anthropic's callers | Gemini's callers | Responses callers | OpenAI's targets | Anthropic's targets | Gemini's targets | Responses targets | Bedrock's targets | Cohere's targets | Ollama's targets | mapped targets |\n\

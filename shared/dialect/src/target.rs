@@ -104,7 +104,6 @@ impl UpstreamApi {
     }
 
     /// Returns the usage in a response whatever its outcome, such as in an error.
-    #[must_use]
     pub fn usage_of_failure(self, body: &[u8]) -> Option<Usage> {
         let mut tracker = ResponseTracker::new(self);
         let _outcome = tracker.read_body(body);
@@ -126,7 +125,6 @@ impl UpstreamApi {
     }
 
     /// Parses an error body; `None` if it is not one.
-    #[must_use]
     pub fn upstream_error(self, body: &[u8]) -> Option<UpstreamError> {
         match self {
             Self::Openai | Self::Responses => openai::upstream_error(body),
@@ -136,7 +134,6 @@ impl UpstreamApi {
     }
 
     /// Returns the retry delay in an error body. Headers are handled elsewhere.
-    #[must_use]
     pub fn retry_after(self, body: &[u8]) -> Option<Duration> {
         match self {
             Self::Openai | Self::Anthropic | Self::Responses => None,

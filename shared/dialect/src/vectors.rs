@@ -35,7 +35,6 @@ struct Row<'a> {
 
 /// Returns the number of dimensions that an embeddings request asks for. Quantized vectors may pack several dimensions
 /// into one number, so their width is unknown.
-#[must_use]
 pub fn requested_width(request: &[u8]) -> Option<u64> {
     let request: Request = serde_json::from_slice(request).ok()?;
     let is_float = matches!(request.encoding_format.as_deref(), None | Some("float" | "base64"))

@@ -92,7 +92,6 @@ pub fn plan_conversion(
 }
 
 /// Returns how many of the file's bytes may be audio: all of them, minus the header of a valid WAV file.
-#[must_use]
 pub fn max_audio_bytes(head: &[u8], len: u64) -> u64 {
     let found = is_wav(head).then(|| read(head, len).ok().flatten()).flatten();
     found.map_or(len, |(_format, data)| len.saturating_sub(data.start))
@@ -100,26 +99,22 @@ pub fn max_audio_bytes(head: &[u8], len: u64) -> u64 {
 
 impl WavConversion {
     /// Returns the size of one source frame (one sample per channel).
-    #[must_use]
     pub fn frame_bytes(&self) -> usize {
         self.from.frame_bytes().into()
     }
 
     /// Returns the size of the converted samples in bytes.
-    #[must_use]
     pub fn data_len(&self) -> u64 {
         ((self.data.end - self.data.start) / u64::from(self.from.frame_bytes()))
             .saturating_mul(self.to.frame_bytes().into())
     }
 
     /// Builds the header of the converted file.
-    #[must_use]
     pub fn header(&self) -> Vec<u8> {
         self.to.header(self.data_len())
     }
 
     /// Converts complete [frames](Self::frame_bytes).
-    #[must_use]
     pub fn convert(&self, frames: &[u8]) -> Vec<u8> {
         let Self { from, to, .. } = *self;
         let mut out = Vec::with_capacity(frames.len() / self.frame_bytes() * usize::from(to.frame_bytes()));

@@ -105,7 +105,6 @@ impl UpstreamBody {
     }
 
     /// A body without items that has ended with `tail`.
-    #[must_use]
     pub fn ended(tail: CallTail) -> Self {
         Self { kind: BodyOrigin::Taken(Box::new(tail)), bytes: 0 }
     }
@@ -142,7 +141,6 @@ impl UpstreamBody {
     }
 
     /// Returns the channel to the upstream if the response is a realtime session.
-    #[must_use]
     pub fn uplink(&self) -> Option<Uplink> {
         match &self.kind {
             BodyOrigin::Local(local) => {
@@ -158,20 +156,17 @@ impl UpstreamBody {
     }
 
     /// Bytes yielded so far, which is all that a disconnected client can have received.
-    #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Moves the body out and leaves a finished one behind, for owners that implement `Drop`.
-    #[must_use]
     pub fn take(&mut self) -> Self {
         let ended = Self { kind: BodyOrigin::Taken(Box::new(self.tail())), bytes: self.bytes };
         mem::replace(self, ended)
     }
 
     /// Whether the tail is final, so that [`Self::cancel`] would add nothing to [`Self::tail`].
-    #[must_use]
     pub fn is_final(&self) -> bool {
         match &self.kind {
             BodyOrigin::Local(local) => local.events().is_none_or(UpstreamEvents::is_final),
@@ -215,7 +210,6 @@ impl UpstreamBody {
 
     /// Returns the call's outcome and usage. Before the end of the body, reports them as if the client disconnected
     /// now.
-    #[must_use]
     pub fn tail(&self) -> CallTail {
         match &self.kind {
             BodyOrigin::Local(local) => local.tail(),

@@ -224,7 +224,6 @@ impl Egress {
     }
 
     /// Runs a capture command of a central node in `reader`'s region.
-    #[must_use]
     pub fn run_capture_command(&self, command: &CaptureCommand, reader: &RegionName) -> CaptureReply {
         self.shared.options.captures.execute(&self.shared.host, command, reader)
     }

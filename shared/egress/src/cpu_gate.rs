@@ -86,7 +86,6 @@ impl CpuGate {
     /// The connections of a flood that a listener starts to serve after [`Self::wait_for_batch`].
     pub const CONNECTION_BATCH: u32 = 16;
 
-    #[must_use]
     pub fn new(host: &Host, pool: ThreadPool, metrics: QueueMetrics) -> Self {
         Self(host.scheduler_load().map(|load| {
             let state = Arc::new(GateState {
@@ -103,7 +102,6 @@ impl CpuGate {
     }
 
     /// Lets a request pass if it need not wait.
-    #[must_use]
     pub fn try_pass(&self) -> bool {
         let Some((state, _pacer)) = &self.0 else { return true };
         let before =

@@ -54,7 +54,6 @@ impl fmt::Debug for RequestAuth {
 
 impl Credential {
     /// Creates a credential. A secret that is invalid for the scheme fails calls as a rejected credential does.
-    #[must_use]
     pub fn new(auth: Auth, secret: &str) -> Self {
         Self(Arc::new(CredentialInner {
             auth,

@@ -24,7 +24,6 @@ pub struct FairSemaphore {
 pub struct FairPermit(Arc<FairSemaphore>);
 
 impl FairSemaphore {
-    #[must_use]
     pub fn new(host: &Host, slots: usize, metrics: QueueMetrics) -> Arc<Self> {
         Arc::new(Self { free: AtomicUsize::new(slots), queue: FairQueue::new(host.clone(), LIMITS, metrics) })
     }

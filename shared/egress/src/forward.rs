@@ -87,7 +87,6 @@ pub(crate) const DEADLINE_GRACE: Duration = Duration::from_secs(1);
 
 /// The time to reach another node. A client's lower connect timeout applies only to the upstream, so that it cannot
 /// make a node seem unreachable.
-#[must_use]
 pub fn link_timeout(call: &CallHead) -> Duration {
     let least = if call.shortened.connect { wire::catalog::Timeouts::default().connect_ms } else { 0 };
     Duration::from_millis(call.timeouts.connect_ms.max(least).into())
@@ -95,7 +94,6 @@ pub fn link_timeout(call: &CallHead) -> Duration {
 
 /// The time to get a stream to a node that is connected. A burst of calls waits here for further connections and their
 /// stream limits, which take a busy node longer than a handshake.
-#[must_use]
 pub fn stream_timeout(call: &CallHead) -> Duration {
     const BUSY_NODE_MS: u32 = 10_000;
     link_timeout(call).max(Duration::from_millis(call.timeouts.total_ms.min(BUSY_NODE_MS).into()))
@@ -493,7 +491,6 @@ fn headers(pairs: Vec<(String, Vec<u8>)>) -> HeaderMap {
 impl CallError {
     /// Builds the error for an attempt aborted with `code`. `reached` is whether an upstream may have started
     /// processing.
-    #[must_use]
     pub fn aborted(code: Code, message: &str, reached: bool) -> Box<Self> {
         let failure = CallFailure {
             code,

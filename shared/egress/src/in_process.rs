@@ -20,13 +20,11 @@ pub struct InProcessRelay {
 
 impl InProcessRelay {
     /// Offers the upstreams of `egress` until `draining`.
-    #[must_use]
     pub const fn new(egress: Egress, draining: StopToken) -> Self {
         Self { egress, draining }
     }
 
     /// Whether this is the relay of `node`, and still takes calls.
-    #[must_use]
     pub fn serves_as(&self, node: &Name) -> bool {
         self.egress.shared.options.node == *node && !self.draining.is_requested()
     }

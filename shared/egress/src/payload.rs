@@ -74,7 +74,6 @@ impl Payload {
     }
 
     /// A large body in several buffers. A chat request's `history` saves an upstream's overrides a pass over it.
-    #[must_use]
     pub fn from_buffers(all: Vec<Bytes>, history: Option<Bytes>) -> Self {
         let size = all.iter().map(|buffer| buffer.len() as u64).sum();
         // A slice of any other buffer would keep that alive.
@@ -86,13 +85,11 @@ impl Payload {
     }
 
     /// The history that was given to [`Self::from_buffers`].
-    #[must_use]
     pub fn history(&self) -> Option<&Bytes> {
         if let PayloadKind::Parts(parts) = &self.kind { parts.history.as_ref() } else { None }
     }
 
     /// Encodes the payload as base64 while it is read.
-    #[must_use]
     pub fn base64(self) -> Self {
         Self::stored(self.size.div_ceil(3) * 4, move || {
             let mut carry = Vec::new();
@@ -108,13 +105,11 @@ impl Payload {
     }
 
     /// The length in bytes.
-    #[must_use]
     pub const fn size(&self) -> u64 {
         self.size
     }
 
     /// Returns the whole body if it is in memory. The first use copies a body that has several [`Self::parts`].
-    #[must_use]
     pub fn as_bytes(&self) -> Option<&Bytes> {
         match &self.kind {
             PayloadKind::Buffered(bytes) => Some(bytes),
@@ -124,7 +119,6 @@ impl Payload {
     }
 
     /// Returns the body's buffers if all of it is in memory.
-    #[must_use]
     pub fn parts(&self) -> Option<&[Bytes]> {
         match &self.kind {
             PayloadKind::Buffered(bytes) => Some(std::slice::from_ref(bytes)),

@@ -107,7 +107,6 @@ impl EgressOptions {
     /// memory for responses; 1 to 256 idle connections with a 50 s timeout (common servers close after
     /// 60 s or more, or announce a shorter timeout); 256 queued calls, at most half from one tenant; batch calls yield
     /// for 10 s; no tracing.
-    #[must_use]
     pub fn new(node: Name) -> Self {
         Self {
             node,
@@ -246,13 +245,11 @@ type Accounts = BTreeMap<(ServeAt, Name), Arc<ProviderAccount>>;
 
 impl Egress {
     /// The memory budget for responses other than event streams.
-    #[must_use]
     pub fn response_memory(&self) -> &MemoryBudget {
         &self.shared.options.responses
     }
 
     /// Creates a client with no upstreams. Must be called within a runtime.
-    #[must_use]
     pub fn new(host: &Host, options: EgressOptions) -> Self {
         let keep_alive = KeepAliveOptions {
             idle_timeout: options.idle_timeout,
@@ -358,7 +355,6 @@ impl Egress {
     }
 
     /// The limits that this node shares with others.
-    #[must_use]
     pub fn shared_limits(&self) -> &crate::SharedLimits {
         &self.shared.options.limits
     }
@@ -369,14 +365,12 @@ impl Egress {
     }
 
     /// Returns the status of every provider key.
-    #[must_use]
     pub fn keys(&self) -> Vec<KeySummary> {
         let now = self.shared.host.now();
         self.shared.accounts.load().values().flat_map(|account| account.status(now)).collect()
     }
 
     /// Whether a local upstream serves `model` at `at`.
-    #[must_use]
     pub fn serves(&self, at: ServeAt, model: &ModelName) -> bool {
         self.shared
             .groups
@@ -386,7 +380,6 @@ impl Egress {
     }
 
     /// Returns the status of every instance.
-    #[must_use]
     pub fn instances(&self) -> Vec<InstanceStatus> {
         let groups = self.shared.groups.load();
         let status = |member: &Arc<UpstreamInstance>| InstanceStatus {

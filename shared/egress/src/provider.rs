@@ -12,7 +12,6 @@ use crate::call::mcp;
 use crate::{Credential, Origin, Upstream, UpstreamKey};
 
 /// Returns one upstream per model of `provider`. `secret` looks up a key's secret; keys without one are skipped.
-#[must_use]
 pub fn provider_upstreams(
     catalog: &Catalog,
     provider: &Provider,

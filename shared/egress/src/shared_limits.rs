@@ -88,7 +88,6 @@ struct SharingState {
 
 impl SharedLimits {
     /// The scope in force for `limits`.
-    #[must_use]
     pub fn scope(&self, tier: LimitTier, limits: &Limits) -> LimitScope {
         let Some(node) = self.0.get() else { return LimitScope::Edge };
         let default = match tier {
@@ -123,7 +122,6 @@ impl SharedLimits {
     }
 
     /// The use of the request's limits by all nodes, where this node knows it.
-    #[must_use]
     pub fn statuses(&self, request: &ShareRequest<'_>, now: Mono) -> Vec<(LimitKind, LimitStatus)> {
         let Some((node, claims)) = self.leased_claims(request) else { return Vec::new() };
         let state = node.state.lock();

@@ -33,7 +33,6 @@ const PROVIDER_DOMAINS: [(&str, &str); 14] = [
 ];
 
 /// The `gen_ai.provider.name` of an upstream: by its `host` if that is a known provider's, and otherwise by its API.
-#[must_use]
 pub fn gen_ai_provider(dialect: Dialect, host: &str) -> &'static str {
     let is_in =
         |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));

@@ -21,14 +21,12 @@ struct NodeUsage<'a> {
 
 impl<'a> GpuAllocator<'a> {
     /// An allocator with all GPUs free.
-    #[must_use]
     pub fn new(nodes: &'a [GpuNode], mode: AllocationMode) -> Self {
         let unused = |node: &'a GpuNode| NodeUsage { node, used_gb: vec![0; node.gpus.into()], allocated: 0 };
         Self { mode, nodes: nodes.iter().map(unused).collect() }
     }
 
     /// The fewest GPUs that a replica needs on any node; `None` if it would not fit even an empty one.
-    #[must_use]
     pub fn gpus_needed(&self, profile: &ResourceProfile) -> Option<u8> {
         self.nodes.iter().filter_map(|usage| gpus_on(usage.node, profile)).min()
     }
@@ -61,7 +59,6 @@ impl<'a> GpuAllocator<'a> {
     }
 
     /// The number of GPUs that are wholly or partly in use.
-    #[must_use]
     pub fn gpus_in_use(&self) -> usize {
         let in_use = |usage: &NodeUsage<'_>| match self.mode {
             AllocationMode::Totals => usage.allocated,

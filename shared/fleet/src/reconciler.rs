@@ -31,7 +31,6 @@ pub struct ModelGoal<'a> {
 }
 
 /// The goal of every placed model of `catalog`.
-#[must_use]
 pub fn goals<'a>(
     catalog: &'a Catalog,
     desired: &BTreeMap<ModelName, u16>,
@@ -53,7 +52,6 @@ pub fn goals<'a>(
 }
 
 /// The key by which models get GPUs: those bound to a GPU type first, and then the largest.
-#[must_use]
 pub fn start_order(profile: &ResourceProfile) -> impl Ord + use<> {
     let controls = &profile.controls;
     let memory_gb = profile.weights_gb.saturating_add(profile.cache_gb);
@@ -61,7 +59,6 @@ pub fn start_order(profile: &ResourceProfile) -> impl Ord + use<> {
 }
 
 /// The key by which a model's surplus replicas stop: other versions first, then unfinished starts, then the newest.
-#[must_use]
 pub fn stop_order(replica: &PlacedReplica, version: &Name) -> impl Ord + use<> {
     (replica.version == *version, replica.stage == ReplicaStage::Ready, Reverse(replica.since))
 }
@@ -95,7 +92,6 @@ struct Round<'a> {
 
 impl Reconciler {
     /// Continues with the replicas of `roster`. Each new one gets the lowest unused port from `first_port` up.
-    #[must_use]
     pub const fn new(
         roster: ReplicaRoster,
         nodes: Vec<GpuNode>,
@@ -205,13 +201,11 @@ impl Reconciler {
     }
 
     /// The version of a model that is known to work, while another replaces it. The caller stores it in each new entry.
-    #[must_use]
     pub fn previous_version(&self, model: &ModelName) -> Option<Name> {
         self.model_history.get(model)?.previous_version.clone()
     }
 
     /// The report for central. The caller may add further `problems`, each as `MODEL: text`.
-    #[must_use]
     pub fn report(&self, cost_percent: u16, now: Mono) -> Fleet {
         let mut problems = Vec::new();
         let mut models = BTreeMap::new();

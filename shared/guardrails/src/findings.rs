@@ -21,7 +21,6 @@ pub struct Findings(Vec<Finding>);
 
 impl Findings {
     /// Whether nothing matched.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -32,13 +31,11 @@ impl Findings {
     }
 
     /// The name of the rule that blocked the text.
-    #[must_use]
     pub fn blocked_by(&self) -> Option<&str> {
         self.iter().find(|finding| finding.action == Action::Block).map(|finding| &*finding.rule)
     }
 
     /// Whether a value was masked.
-    #[must_use]
     pub fn has_masked(&self) -> bool {
         self.iter().any(|finding| finding.action == Action::Mask)
     }

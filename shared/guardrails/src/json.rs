@@ -50,7 +50,6 @@ enum Mode {
 impl RuleSet {
     /// Scans a whole JSON text, as a [`JsonStream`] does. The text need not be valid. Valid JSON is read in
     /// place unless it is blocked or a number matches, and only strings with escape sequences are decoded into a buffer.
-    #[must_use]
     pub fn scan_json<'a>(&self, json: &'a str) -> ScannedText<'a> {
         if let Some(scanned) = whole::scan(self, json) {
             return scanned;
@@ -66,7 +65,6 @@ impl RuleSet {
 
 impl JsonStream {
     /// Begins a text.
-    #[must_use]
     pub fn new(set: &RuleSet) -> Self {
         Self {
             buffer: ScanBuffer::new(set),
@@ -95,7 +93,6 @@ impl JsonStream {
     }
 
     /// Ends the text, and appends the rest to `out`. The tail that was held back may still block the text.
-    #[must_use]
     pub fn finish(mut self, out: &mut String) -> Findings {
         let escape = mem::take(&mut self.partial_escape);
         self.read(&escape, true, out);
@@ -110,7 +107,6 @@ impl JsonStream {
     }
 
     /// The findings so far.
-    #[must_use]
     pub const fn findings(&self) -> &Findings {
         self.buffer.findings()
     }

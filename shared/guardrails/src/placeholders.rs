@@ -46,25 +46,21 @@ pub struct Placeholders {
 
 impl Placeholders {
     /// Begins a request whose placeholders are derived with `key`.
-    #[must_use]
     pub fn new(key: [u8; 32]) -> Self {
         Self { key, ..Self::default() }
     }
 
     /// Tells keys apart without revealing them.
-    #[must_use]
     pub fn key_digest(&self) -> [u8; 32] {
         blake3::hash(&self.key).into()
     }
 
     /// Whether no value has been masked.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
     }
 
     /// Whether a value beyond [`MAX_PLACEHOLDERS`] was masked, and cannot be restored.
-    #[must_use]
     pub const fn has_overflowed(&self) -> bool {
         self.has_overflowed
     }
@@ -88,7 +84,6 @@ impl Placeholders {
     }
 
     /// The first placeholder in `text` from the offset `from` on, and its value.
-    #[must_use]
     pub fn find(&self, text: &str, from: usize) -> Option<(Range<usize>, &str)> {
         possible_starts(text, from).find_map(|(start, rest)| {
             let (placeholder, value) = longest_prefix(&self.values, rest)?;
@@ -97,7 +92,6 @@ impl Placeholders {
     }
 
     /// The offset of the incomplete placeholder that `text` may end with, or else its length.
-    #[must_use]
     pub fn incomplete_start(&self, text: &str) -> usize {
         let is_incomplete = |rest: &str| {
             let next = self.values.range::<str, _>((Included(rest), Unbounded)).next();
@@ -112,7 +106,6 @@ impl Placeholders {
 
     /// Masks the values that have a placeholder already. A model may have put one where its detector does not find the
     /// restored value, as with a password outside its URL. `None` if there are none.
-    #[must_use]
     pub fn mask_known(&self, text: &str) -> Option<String> {
         let mut existing = Some(0..0);
         replace_all(text, |from| {
@@ -133,7 +126,6 @@ impl Placeholders {
     }
 
     /// A filter for the texts that [`Self::mask_known`] may change. `None` if a value is unsuited to one.
-    #[must_use]
     pub fn known_filter(&self) -> Option<ValueFilter<'_>> {
         ValueFilter::new(self.by_value.keys().map(String::as_str))
     }

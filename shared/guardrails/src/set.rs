@@ -94,27 +94,23 @@ impl RuleSet {
     }
 
     /// The set with masks from `source`, which gets each rule's replacement as the label.
-    #[must_use]
     pub fn reversible(self, source: PlaceholderSource) -> Self {
         Self { placeholders: Some(source), ..self }
     }
 
     /// The rules with matches that [`Self::scan_json`] misses, because they span a member's name and its value.
-    #[must_use]
     pub fn member_rules(&self) -> Option<Self> {
         let active = self.compiled.member_rules;
         (active != 0).then(|| Self { active, ..self.clone() })
     }
 
     /// The number that stands for a JSON number with a masked value, if the set is reversible.
-    #[must_use]
     pub fn number_placeholder(&self, number: &str) -> Option<String> {
         self.placeholders.as_ref().map(|source| source(NUMBER_LABEL, number))
     }
 
     /// The end of the blocked or masked values that span the offset `at`, or else `at`. `None` if more text could
     /// change that.
-    #[must_use]
     pub fn end_of_value_at(&self, text: &str, at: usize, is_complete: bool) -> Option<usize> {
         let mut search = Search::default();
         search.advance(self, Input { text, is_complete }, at);
@@ -125,13 +121,11 @@ impl RuleSet {
     }
 
     /// Whether some rule has this action.
-    #[must_use]
     pub fn has_action(&self, action: Action) -> bool {
         self.compiled.rules.iter().any(|rule| rule.action == action)
     }
 
     /// Scans a whole text. It allocates nothing unless a rule matches.
-    #[must_use]
     pub fn scan<'a>(&self, text: &'a str) -> ScannedText<'a> {
         let mut scanner = Scanner::default();
         let mut result = Cow::Borrowed("");
@@ -153,7 +147,6 @@ impl RuleSet {
     }
 
     /// The source of the masks, if they are reversible.
-    #[must_use]
     pub const fn placeholders(&self) -> Option<&PlaceholderSource> {
         self.placeholders.as_ref()
     }

@@ -56,7 +56,6 @@ pub enum Action {
 
 impl RuleSpec {
     /// A rule with the default replacement.
-    #[must_use]
     pub fn new(name: impl Into<String>, detector: Detector, action: Action) -> Self {
         Self { name: name.into(), detector, action, replacement: None }
     }
@@ -87,7 +86,6 @@ impl Builtin {
     pub const ALL: [Self; 5] = [Self::Email, Self::Phone, Self::Card, Self::Iban, Self::Secret];
 
     /// The detector's name in lower case.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Email => "email",
@@ -101,7 +99,6 @@ impl Builtin {
 
 impl Action {
     /// The action's name in lower case.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Block => "block",

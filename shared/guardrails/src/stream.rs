@@ -25,7 +25,6 @@ pub enum StreamStatus {
 
 impl TextStream {
     /// Begins a text.
-    #[must_use]
     pub fn new(set: &RuleSet) -> Self {
         Self(ScanBuffer::new(set))
     }
@@ -43,7 +42,6 @@ impl TextStream {
     }
 
     /// Ends the text, and appends the rest to `out`. The tail that was held back may still block the text.
-    #[must_use]
     pub fn finish(mut self, out: &mut String) -> Findings {
         self.0.end_text(|released| out.push_str(released.as_str()));
         self.0.into_findings()
@@ -55,7 +53,6 @@ impl TextStream {
     }
 
     /// The findings so far.
-    #[must_use]
     pub const fn findings(&self) -> &Findings {
         self.0.findings()
     }

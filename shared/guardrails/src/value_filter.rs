@@ -44,7 +44,6 @@ impl<'a> ValueFilter<'a> {
     }
 
     /// False only if `written` has none of the values, however often its escapes are decoded.
-    #[must_use]
     pub fn may_match(&self, written: &str) -> bool {
         let bytes = written.as_bytes();
         let mut at = 0;

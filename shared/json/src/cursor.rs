@@ -16,14 +16,12 @@ pub struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     #[inline]
-    #[must_use]
     pub const fn new(json: &'a [u8]) -> Self {
         Self { json, at: 0 }
     }
 
     /// The offset of the next byte.
     #[inline]
-    #[must_use]
     pub const fn offset(&self) -> usize {
         self.at
     }
@@ -140,13 +138,11 @@ pub fn for_each_element<'a>(text: &'a str, mut visit: impl FnMut(&'a str)) -> Op
 
 /// The text of a member, unless it is null; the last one if its key is repeated. `None` unless `json` starts with a valid
 /// object. Only that member must be UTF-8.
-#[must_use]
 pub fn member<'a>(json: &'a [u8], name: &str) -> Option<&'a str> {
     crate::utf8(member_bytes(json, name)?)
 }
 
 /// As [`member`], for one that need not be UTF-8.
-#[must_use]
 pub fn member_bytes<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let mut found = None;
     Cursor::new(json).members(|cursor, key| {
@@ -160,7 +156,6 @@ pub fn member_bytes<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
 }
 
 /// The text of each element. `None` unless `json` is one array.
-#[must_use]
 pub fn elements(json: &[u8]) -> Option<Vec<&str>> {
     let text = crate::utf8(json)?;
     let mut cursor = Cursor::new(json);
@@ -170,7 +165,6 @@ pub fn elements(json: &[u8]) -> Option<Vec<&str>> {
 }
 
 /// The text without the whitespace around it. `None` unless `json` is one value.
-#[must_use]
 pub fn whole_value(json: &[u8]) -> Option<&str> {
     let mut cursor = Cursor::new(json);
     let span = cursor.skip_value().filter(|_span| cursor.peek().is_none())?;

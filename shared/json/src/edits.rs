@@ -26,7 +26,6 @@ enum Replacement {
 
 impl Edits {
     #[inline]
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.edits.is_empty()
     }
@@ -78,7 +77,6 @@ impl Edits {
     }
 
     /// The edited `source`, or `None` if there are no edits.
-    #[must_use]
     pub fn apply(mut self, source: &[u8]) -> Option<Bytes> {
         (!self.is_empty()).then(|| {
             let added: usize =
@@ -91,13 +89,11 @@ impl Edits {
     }
 
     /// The edited `source`, which is shared if there are no edits.
-    #[must_use]
     pub fn apply_or_clone(self, source: &Bytes) -> Bytes {
         self.apply(source).unwrap_or_else(|| source.clone())
     }
 
     /// The edited `source` in pieces, of which the unchanged ones share its buffer.
-    #[must_use]
     pub fn into_pieces(mut self, source: &Bytes) -> Vec<Bytes> {
         if self.has_removal() {
             return vec![self.apply_or_clone(source)];
@@ -111,7 +107,6 @@ impl Edits {
     }
 
     /// As [`Self::apply`], for a text.
-    #[must_use]
     pub fn apply_to_text(self, source: &str) -> Option<String> {
         let edited = Vec::from(self.apply(source.as_bytes())?);
         Some(
@@ -161,7 +156,6 @@ impl Extend<(Range<usize>, Cow<'static, str>)> for Edits {
 }
 
 /// `source` with one span replaced.
-#[must_use]
 pub fn spliced(source: &[u8], span: Range<usize>, json: &str) -> Bytes {
     let before = source.get(..span.start);
     let after = source.get(span.end..);
@@ -170,7 +164,6 @@ pub fn spliced(source: &[u8], span: Range<usize>, json: &str) -> Bytes {
 
 /// The byte range of `part`, which must be a slice of `whole`.
 #[inline]
-#[must_use]
 pub fn span(whole: &[u8], part: &str) -> Range<usize> {
     let start = part.as_ptr().addr().saturating_sub(whole.as_ptr().addr());
     start..start.saturating_add(part.len())

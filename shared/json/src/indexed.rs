@@ -36,37 +36,31 @@ self_cell::self_cell! {
 pub struct IndexedJson(Arc<BodyWithIndex>);
 
 impl IndexedJson {
-    #[must_use]
     pub fn new(body: Bytes) -> Self {
         Self::of_source(Source { body, copy: None })
     }
 
     #[inline]
-    #[must_use]
     pub fn body(&self) -> &Bytes {
         &self.0.borrow_owner().body
     }
 
-    #[must_use]
     pub fn into_body(self) -> Bytes {
         self.body().clone()
     }
 
     /// The outermost value. `None` unless the body is JSON in UTF-8 within the limits of [`crate::index`]. As in a value
     /// that `serde_json` skips, numbers may have any size, and surrogates need not be paired.
-    #[must_use]
     pub fn root(&self) -> Option<Value<'_>> {
         self.index().filter(|index| index.is_complete)?.value()
     }
 
     /// As [`Self::root`], but any text may follow the value, and containers beyond [`shape::MAX_DEPTH`] seem empty.
-    #[must_use]
     pub fn first_value(&self) -> Option<Value<'_>> {
         self.index()?.value()
     }
 
     /// Whether the body is valid and has at most `max_values` keys and values. If it has more, they are not indexed yet.
-    #[must_use]
     pub fn has_at_most(&self, max_values: usize) -> bool {
         let is_indexed = self.0.with_dependent(|source, lazy| {
             lazy.get().is_some()
@@ -76,7 +70,6 @@ impl IndexedJson {
     }
 
     /// The memory that the index takes; 0 until it is built.
-    #[must_use]
     pub fn index_bytes(&self) -> usize {
         self.0.with_dependent(|_source, lazy| {
             lazy.get().and_then(Option::as_ref).map_or(0, BodyIndex::memory_bytes)
@@ -84,19 +77,16 @@ impl IndexedJson {
     }
 
     /// The body as text. It is empty if there is no [`Self::first_value`].
-    #[must_use]
     pub fn text(&self) -> &str {
         self.index().map_or("", |index| index.text)
     }
 
     /// The number of keys and values.
-    #[must_use]
     pub fn value_count(&self) -> usize {
         self.root().map_or(0, Value::count)
     }
 
     /// A member of the outermost object, as from [`Value::get`].
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<Value<'_>> {
         self.root()?.get(name)
     }
@@ -113,7 +103,6 @@ impl IndexedJson {
     }
 
     /// Whether a member at any depth has one of `names`.
-    #[must_use]
     pub fn has_key(&self, names: &[&str]) -> bool {
         names.iter().any(|name| self.values_of(name).next().is_some())
     }
@@ -127,13 +116,11 @@ impl IndexedJson {
     }
 
     /// The body after `edits`. Without any, it keeps its index.
-    #[must_use]
     pub fn edited(&self, edits: Edits) -> Self {
         edits.apply(self.body()).map_or_else(|| self.clone(), Self::new)
     }
 
     /// Whether one is a clone of the other.
-    #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

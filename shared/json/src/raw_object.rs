@@ -21,20 +21,17 @@ pub struct RawObject<'a> {
 impl<'a> RawObject<'a> {
     /// `None` unless `json` is an object. A repeated key has its first position and its last value, so an upstream
     /// cannot read another value than the gateway.
-    #[must_use]
     pub fn parse(json: &'a [u8]) -> Option<Self> {
         let mut cursor = Cursor::new(json);
         Self::read(crate::utf8(json)?, &mut cursor).filter(|_object| cursor.peek().is_none())
     }
 
     /// `None` unless `json` is an object with distinct keys.
-    #[must_use]
     pub fn parse_unique(json: &'a [u8]) -> Option<Self> {
         Self::parse(json).filter(|object| object.members.len() == object.next_position)
     }
 
     /// Parses an array of objects in one pass, each as [`Self::parse`] does.
-    #[must_use]
     pub fn parse_array(json: &'a str) -> Option<Vec<Self>> {
         let mut cursor = Cursor::new(json.as_bytes());
         let mut objects = Vec::new();
@@ -51,7 +48,6 @@ impl<'a> RawObject<'a> {
         Some(object)
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
@@ -67,7 +63,6 @@ impl<'a> RawObject<'a> {
     }
 
     /// The text of a member, unless [`Self::set`] has replaced it.
-    #[must_use]
     pub fn original(&self, name: &str) -> Option<&'a [u8]> {
         match self.members.get(name)? {
             (_position, Cow::Borrowed(value)) => Some(value),
@@ -76,18 +71,15 @@ impl<'a> RawObject<'a> {
     }
 
     /// As [`Self::original`], unless the value is null.
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<&'a [u8]> {
         self.original(name).filter(|value| *value != b"null")
     }
 
-    #[must_use]
     pub fn string(&self, name: &str) -> Option<String> {
         serde_json::from_slice(self.get(name)?).ok()
     }
 
     /// The text of each element, if the member is an array.
-    #[must_use]
     pub fn elements(&self, name: &str) -> Option<Vec<&'a [u8]>> {
         let array = self.get(name)?;
         let mut elements = Vec::new();
@@ -129,7 +121,6 @@ impl<'a> RawObject<'a> {
     }
 
     /// The object without whitespace between its members.
-    #[must_use]
     pub fn write(&self) -> Bytes {
         let len = self.iter().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum::<usize>();
         let mut out = Vec::with_capacity(len.max(1) + 1);

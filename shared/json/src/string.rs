@@ -179,7 +179,6 @@ fn write_escape(byte: u8, out: &mut Vec<u8>) {
 }
 
 /// Validates UTF-8 with vector instructions, which the standard library does only for ASCII.
-#[must_use]
 pub fn utf8(bytes: &[u8]) -> Option<&str> {
     simdutf8::basic::from_utf8(bytes).ok()
 }
@@ -193,7 +192,6 @@ pub fn quoted(text: &str) -> String {
 
 /// The text of a valid JSON value; `None` unless it is a string without unpaired surrogates.
 #[inline]
-#[must_use]
 pub fn decode(value: &str) -> Option<Cow<'_, str>> {
     let inner = value.strip_circumfix('"', '"')?;
     if inner.contains('\\') { serde_json::from_str(value).ok().map(Cow::Owned) } else { Some(inner.into()) }

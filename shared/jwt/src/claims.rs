@@ -16,13 +16,11 @@ pub struct Claims(pub(crate) Value);
 
 impl Claims {
     /// The value of a claim.
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {
         if name.starts_with('/') { self.0.pointer(name) } else { self.0.get(name) }
     }
 
     /// The value of a claim that is a string.
-    #[must_use]
     pub fn text(&self, name: &str) -> Option<&str> {
         self.get(name)?.as_str()
     }
@@ -33,7 +31,6 @@ impl Claims {
     }
 
     /// Whether the claim has the value `wanted` or lists it. Numbers and booleans are compared as JSON writes them.
-    #[must_use]
     pub fn contains(&self, name: &str, wanted: &str) -> bool {
         self.items(name).iter().any(|item| match item {
             Value::String(words) if WORD_LISTS.contains(&name) => words.split(' ').any(|word| word == wanted),

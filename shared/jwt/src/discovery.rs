@@ -61,13 +61,11 @@ impl Discovery {
     }
 
     /// Whether a list such as `scopes_supported` has `value`; `None` if the document has no such list.
-    #[must_use]
     pub fn lists(&self, list: &str, value: &str) -> Option<bool> {
         Some(self.document.get(list)?.as_array()?.iter().any(|item| item.as_str() == Some(value)))
     }
 
     /// Whether the issuer announces PKCE (RFC 8414, section 2). Some of the others refuse a request with a challenge.
-    #[must_use]
     pub fn supports_pkce(&self) -> bool {
         self.lists("code_challenge_methods_supported", "S256") == Some(true)
     }
@@ -76,7 +74,6 @@ impl Discovery {
     ///
     /// Dex may copy the secret into a redirect for whoever enters the code (<https://github.com/dexidp/dex/pull/4928>).
     /// Entra ID refuses such a client only after the user has signed in.
-    #[must_use]
     pub fn device_flow_takes_secret(&self) -> bool {
         let endpoint = self.device_authorization_endpoint.as_deref().unwrap_or_default();
         let is_dex = self.jwks_uri.strip_suffix("/keys").and_then(|base| endpoint.strip_prefix(base))
@@ -85,7 +82,6 @@ impl Discovery {
     }
 
     /// Whether a sign-in can ask for `claim` by name (OpenID Connect Core, section 5.5).
-    #[must_use]
     pub fn offers_claim(&self, claim: &str) -> bool {
         self.document.get("claims_parameter_supported").and_then(Value::as_bool) == Some(true)
             && self.lists("claims_supported", claim) == Some(true)
@@ -93,13 +89,11 @@ impl Discovery {
 }
 
 /// The URL of the discovery document of the issuer whose `iss` is `url`.
-#[must_use]
 pub fn discovery_url(url: &str) -> String {
     format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'))
 }
 
 /// The audience, if it can be a resource indicator (RFC 8707). Microsoft's `api://` names are chosen by a scope instead.
-#[must_use]
 pub fn resource_indicator(audience: &str) -> Option<&str> {
     ["https://", "http://", "urn:"].iter().any(|scheme| audience.starts_with(scheme)).then_some(audience)
 }

@@ -85,7 +85,6 @@ fn read_material(jwk: &Value) -> Option<KeyMaterial> {
 }
 
 /// The JWK Set from which [`read_key_set`] reads `keys`.
-#[must_use]
 pub fn write_key_set(keys: &[PublicKey]) -> String {
     json!({ "keys": keys.iter().map(write_key).collect::<Vec<_>>() }).to_string()
 }

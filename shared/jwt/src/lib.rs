@@ -77,7 +77,6 @@ pub enum TokenErrorKind {
 
 impl TokenErrorKind {
     /// A word for metrics and logs.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::TooLong => "too_long",
@@ -100,7 +99,6 @@ impl TokenErrorKind {
 
 impl TokenError {
     /// The error without its details.
-    #[must_use]
     pub const fn kind(&self) -> TokenErrorKind {
         match self {
             Self::TooLong => TokenErrorKind::TooLong,
@@ -121,13 +119,11 @@ impl TokenError {
     }
 
     /// A word for metrics and logs.
-    #[must_use]
     pub const fn as_str(&self) -> &'static str {
         self.kind().as_str()
     }
 
     /// The issuer whose current keys may verify the token.
-    #[must_use]
     pub const fn issuer_to_refresh(&self) -> Option<&Name> {
         match self {
             Self::UnknownKey { refresh } => refresh.as_ref(),

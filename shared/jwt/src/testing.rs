@@ -18,27 +18,23 @@ impl TestSigner {
     ///
     /// # Panics
     /// Never: any 32 bytes are a seed.
-    #[must_use]
     #[expect(clippy::unwrap_used, reason = "any 32 bytes are a seed")]
     pub fn new(number: u8) -> Self {
         Self { id: number.to_string(), pair: Ed25519KeyPair::from_seed_unchecked(&[number; 32]).unwrap() }
     }
 
     /// The key that verifies its tokens.
-    #[must_use]
     pub fn public_key(&self) -> PublicKey {
         let material = KeyMaterial::Ed25519(self.pair.public_key().as_ref().to_vec());
         PublicKey { id: Some(self.id.clone()), algorithm: None, material }
     }
 
     /// A token with the algorithm `EdDSA` and this key's `kid`.
-    #[must_use]
     pub fn sign(&self, claims: &Value) -> String {
         self.sign_with_header(&json!({ "alg": "EdDSA", "kid": self.id }), claims)
     }
 
     /// A token with any header.
-    #[must_use]
     pub fn sign_with_header(&self, header: &Value, claims: &Value) -> String {
         let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         format!("{message}.{}", URL_SAFE_NO_PAD.encode(self.pair.sign(message.as_bytes())))

@@ -40,7 +40,6 @@ pub struct VerifiedToken<'a> {
 }
 
 /// Whether `credential` has the outline of a JWT: an encoded JSON object, and two dots.
-#[must_use]
 pub fn looks_like_token(credential: &[u8]) -> bool {
     matches!(credential, [b'e', b'y' | b'w', ..]) && credential.splitn(3, |byte| *byte == b'.').count() == 3
 }
@@ -72,7 +71,6 @@ pub fn verify<'a>(
 
 /// The issuer and the subject of a token whose signature is right, whatever its audience, times and denial. It names the
 /// holder of a refused token, and must grant nothing.
-#[must_use]
 pub fn signed_subject<'a>(
     token: &[u8],
     issuers: impl IntoIterator<Item = &'a Issuer>,
@@ -89,7 +87,6 @@ pub fn signed_subject<'a>(
 }
 
 /// The claim `exp` of a token, without any check.
-#[must_use]
 pub fn unverified_expiry(token: &[u8]) -> Option<WallMs> {
     decode(token)?.claims.time("exp").ok()?
 }

@@ -111,7 +111,6 @@ pub struct Access<'a> {
 impl Access<'_> {
     /// Whether the caller may list and use the item that `server` calls `name`. A URI that may refer to a parent
     /// directory is never allowed.
-    #[must_use]
     pub fn allows(&self, kind: ItemKind, server: &ServerName, name: &str) -> bool {
         let matches = |pattern: &str| {
             pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix))

@@ -37,7 +37,6 @@ pub struct ServerCatalog {
 
 impl ServerCatalog {
     /// A server that has not been reached yet.
-    #[must_use]
     pub const fn new(approval: ToolApproval) -> Self {
         Self {
             approval,
@@ -54,7 +53,6 @@ impl ServerCatalog {
     }
 
     /// The last fetched list of a kind.
-    #[must_use]
     pub fn listing(&self, kind: ListKind) -> Option<&Listing> {
         self.listings.get(&kind)
     }
@@ -78,7 +76,6 @@ impl ServerCatalog {
     }
 
     /// Whether this form of a tool is approved, under its name or as a variant.
-    #[must_use]
     pub fn is_approved(&self, name: &str, digest: ToolDigest) -> bool {
         match &self.approval {
             ToolApproval::Any => true,

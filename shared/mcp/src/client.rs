@@ -56,19 +56,16 @@ impl<'a> ClientMessage<'a> {
     }
 
     /// The client's revision. A message of a session that names none counts as 2025-03-26.
-    #[must_use]
     pub const fn version(&self) -> ProtocolVersion {
         self.version
     }
 
     /// Whether the message expects a response.
-    #[must_use]
     pub const fn is_request(&self) -> bool {
         matches!(self.message.kind, MessageKind::Request { .. })
     }
 
     /// The id under which the message is refused.
-    #[must_use]
     pub fn reply_to(&self) -> ReplyTo {
         ReplyTo(if let MessageKind::Request { id, .. } = &self.message.kind {
             Some(id.clone())
@@ -78,7 +75,6 @@ impl<'a> ClientMessage<'a> {
     }
 
     /// The method as the client wrote it; `None` for a response.
-    #[must_use]
     pub fn method(&self) -> Option<&str> {
         match &self.message.kind {
             MessageKind::Request { method, .. } | MessageKind::Notification { method } => Some(method),

@@ -51,14 +51,12 @@ pub struct ReplyTo(pub(super) Option<MessageId>);
 
 impl ReplyTo {
     /// The error that makes the client start a new session.
-    #[must_use]
     pub fn session_ended(&self) -> McpError {
         McpError::unknown_session().answering(self.0.as_ref())
     }
 
     /// A refusal for a reason outside the protocol, such as a missing key or an exhausted budget. Its `data` has the
     /// gateway's error code.
-    #[must_use]
     pub fn refusal(&self, code: Code, message: &str) -> McpError {
         let status = if self.0.is_some() { 200 } else { code.status() };
         McpError::new(status, SERVER_ERROR, message.to_owned())
@@ -69,25 +67,21 @@ impl ReplyTo {
 
 impl McpError {
     /// Whether the gateway or a server is at fault, rather than the request.
-    #[must_use]
     pub const fn is_internal(&self) -> bool {
         self.code == INTERNAL_ERROR
     }
 
     /// The error as the last event of a stream.
-    #[must_use]
     pub fn event(&self) -> Bytes {
         self.to_message().write_event(&Bytes::new()).to_bytes()
     }
 
     /// The JSON-RPC error code.
-    #[must_use]
     pub const fn code(&self) -> i64 {
         self.code
     }
 
     /// The HTTP response.
-    #[must_use]
     pub fn reply(&self) -> Reply {
         Reply::json(self.status, self.to_message().write(&Bytes::new()))
     }

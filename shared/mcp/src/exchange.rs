@@ -41,7 +41,6 @@ pub enum Outcome {
 
 impl Outcome {
     /// The outcome of a response that has a failure's HTTP status and no answer to the request.
-    #[must_use]
     pub const fn of_failure(status: u16) -> Self {
         match status {
             // A proxy may answer 408 or 499 after it has passed the request on.
@@ -51,7 +50,6 @@ impl Outcome {
     }
 
     /// Whether the server may have run the request, or part of it.
-    #[must_use]
     pub const fn may_have_run(self) -> bool {
         match self {
             Self::Completed | Self::ToolFailed | Self::InputRequired | Self::Error(_) | Self::Unknown => true,
@@ -89,13 +87,11 @@ pub(super) type Final<'a> = Result<Object<'a>, McpError>;
 
 impl Exchange {
     /// Reads a response with status 200 and the type `text/event-stream`.
-    #[must_use]
     pub fn into_stream(self) -> StreamRelay {
         StreamRelay::for_request(self)
     }
 
     /// Reads any other response. A body above [`super::MAX_MESSAGE_BYTES`] is invalid.
-    #[must_use]
     pub fn read_body(&self, status: u16, body: &Bytes) -> (Reply, Outcome) {
         if self.peers.connection.session_id.is_some() && transport::ends_session(status, body) {
             return (self.session_expired().reply(), Outcome::SessionExpired);
@@ -125,7 +121,6 @@ impl Exchange {
 
     /// The request that cancels this one, to be sent after a timeout or when a stateless client disconnects. `None` if
     /// closing the connection is the only way.
-    #[must_use]
     pub fn cancellation(&self) -> Option<UpstreamRequest> {
         let connection = &self.peers.connection;
         let params = Object::default().with("requestId", self.sent_id.to_json());
@@ -193,7 +188,6 @@ impl Exchange {
     }
 
     /// The error after the server's session has ended. If that was the client's own, a 404 makes it start a new one.
-    #[must_use]
     pub fn session_expired(&self) -> McpError {
         if self.peers.owns_session {
             McpError::unknown_session().answering(Some(&self.client_id))

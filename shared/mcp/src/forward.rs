@@ -106,14 +106,12 @@ pub struct Forward<'a> {
 
 impl<'a> Forward<'a> {
     /// The server that gets the request.
-    #[must_use]
     pub const fn server(&self) -> &'a ServerName {
         self.server
     }
 
     /// The server's own name of the tool, if the request is a tool call. Such a call is billable, and must not be
     /// retried or hedged once it may have reached the server. Other requests are free and may be repeated.
-    #[must_use]
     pub fn billable_tool(&self) -> Option<&str> {
         (self.method == ForwardedMethod::CallTool).then_some(&self.name)
     }
@@ -121,13 +119,11 @@ impl<'a> Forward<'a> {
     /// The connection for [`Self::prepare`]. `None` if the server needs a session and the client has none with it; then
     /// one from [`super::Handshake::initialize`] is needed. Servers keep state in sessions, so that one may be reused
     /// only for the same key.
-    #[must_use]
     pub fn connection(&self) -> Option<ServerConnection> {
         self.session.clone().or_else(|| self.known.session_id.is_none().then(|| self.known.clone()))
     }
 
     /// Whether the client cancels a request by closing its connection, as in the stateless revision.
-    #[must_use]
     pub const fn is_cancelled_by_disconnect(&self) -> bool {
         self.request.version.is_stateless()
     }

@@ -42,13 +42,11 @@ pub struct ServerConnection {
 
 impl ServerConnection {
     /// The request that ends the session, if there is one.
-    #[must_use]
     pub fn close(&self) -> Option<UpstreamRequest> {
         self.session_id.is_some().then(|| UpstreamRequest::new(HttpMethod::Delete, self))
     }
 
     /// A request that tests the session. `unique` must not repeat within it.
-    #[must_use]
     pub fn ping(&self, unique: u128) -> UpstreamRequest {
         self.request(&MessageId::Text(format!("{unique:032x}").into()), "ping", Object::default())
     }
@@ -156,7 +154,6 @@ pub enum HandshakeStep {
 
 impl Handshake {
     /// Starts with a server of unknown revision: tries `server/discover`, and then [`Self::initialize`].
-    #[must_use]
     pub fn discover() -> HandshakeStep {
         let connection =
             ServerConnection { version: ProtocolVersion::V2026_07_28, session_id: None, owner: None };
@@ -165,13 +162,11 @@ impl Handshake {
     }
 
     /// Opens a session without client capabilities, so that the server needs nothing from a client.
-    #[must_use]
     pub fn initialize() -> HandshakeStep {
         Self::initialize_with(ProtocolVersion::V2025_11_25, "{}", None)
     }
 
     /// Opens a session with every client capability, to learn of the tools that need one.
-    #[must_use]
     pub fn survey() -> HandshakeStep {
         Self::initialize_with(ProtocolVersion::V2025_11_25, ALL_CAPABILITIES, None)
     }

@@ -119,7 +119,6 @@ impl fmt::Debug for RequestHeaders<'_> {
 }
 
 /// Writes `text` as a header value, in Base64 if HTTP would not preserve it or it looks encoded.
-#[must_use]
 pub fn encode_value(text: &str) -> String {
     let is_plain = text.bytes().all(|byte| matches!(byte, b' '..=b'~')) && text.trim_ascii() == text;
     if is_plain && base64_payload(text.as_bytes()).is_none() {

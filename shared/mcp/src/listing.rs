@@ -54,7 +54,6 @@ impl ListKind {
     }
 
     /// The JSON-RPC method that fetches the list.
-    #[must_use]
     pub const fn method(self) -> &'static str {
         match self {
             Self::Tools => "tools/list",
@@ -108,7 +107,6 @@ pub struct Listing {
 impl Listing {
     /// The end of the shortest `ttlMs` of the pages, at most five minutes after the fetch. A page without one expires at
     /// once. An expired list is still used, but clients are told not to cache it.
-    #[must_use]
     pub const fn expires(&self) -> WallMs {
         self.expires
     }
@@ -119,13 +117,11 @@ impl Listing {
     }
 
     /// A number that changes with the entries.
-    #[must_use]
     pub fn fingerprint(&self) -> u64 {
         self.entries.values().map(|entry| entry.digest.short()).fold(0, u64::wrapping_add)
     }
 
     /// The number of entries that were left out as malformed, too large or repeated.
-    #[must_use]
     pub const fn skipped(&self) -> usize {
         self.skipped
     }
@@ -197,13 +193,11 @@ pub enum ListStep {
 
 impl ListFetch {
     /// Starts a fetch. Its request ids are made from `unique`, which must not repeat within a session.
-    #[must_use]
     pub fn start(kind: ListKind, connection: ServerConnection, unique: u128) -> ListStep {
         Self::start_with(kind, connection, unique, "{}")
     }
 
     /// Starts a fetch of the tools for a client with every capability. A session must be one of [`crate::Handshake::survey`].
-    #[must_use]
     pub fn survey(connection: ServerConnection, unique: u128) -> ListStep {
         Self::start_with(ListKind::Tools, connection, unique, ALL_CAPABILITIES)
     }

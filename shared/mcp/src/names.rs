@@ -32,7 +32,6 @@ pub struct ServerNameError;
 
 impl ServerName {
     /// The name as a string.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -72,7 +71,6 @@ pub enum Endpoint {
 
 impl Endpoint {
     /// The endpoint at a URL's path, with or without a final slash.
-    #[must_use]
     pub fn from_path(path: &str) -> Option<Self> {
         match path.trim_suffix('/').strip_prefix("/mcp")? {
             "" => Some(Self::Joined),

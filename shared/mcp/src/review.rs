@@ -50,7 +50,6 @@ impl SeenTools {
     }
 
     /// Whether a client has been offered a tool of this name.
-    #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.items.keys().any(|(known, _digest)| known == name)
     }
@@ -62,7 +61,6 @@ impl SeenTools {
     }
 
     /// The name for approvals, the digest and the JSON definition of each item beyond the tools of `catalog`.
-    #[must_use]
     pub fn beyond(&self, catalog: &ServerCatalog) -> Vec<(String, ToolDigest, String)> {
         let own = catalog.connected.as_ref().and_then(instructions_item);
         let mut all =

@@ -35,14 +35,12 @@ pub struct SessionId(Box<str>);
 
 impl SessionId {
     /// Reads a header's value.
-    #[must_use]
     pub fn parse(value: &[u8]) -> Option<Self> {
         let is_valid = (1..=MAX_ID_BYTES).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic);
         is_valid.then(|| str::from_utf8(value).ok()).flatten().map(|text| Self(text.into()))
     }
 
     /// The header's value.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -100,14 +98,12 @@ impl ClientSession {
 
 impl ServerConnection {
     /// The session in a form for another node; `None` if there is none.
-    #[must_use]
     pub fn export(&self, server: &ServerName) -> Option<String> {
         let mut session = ClientSession(String::new());
         session.add(server, self).then_some(session.0)
     }
 
     /// Reads the result of [`Self::export`].
-    #[must_use]
     pub fn import(server: &ServerName, text: String) -> Option<Self> {
         ClientSession(text).connection(server)
     }
@@ -124,7 +120,6 @@ pub struct SessionKeys {
 impl SessionKeys {
     /// Derives the keys from random secrets that all nodes share. `previous` only opens ids, for rotation. Nonces are
     /// random, so a secret should seal fewer than 2³² ids (NIST SP 800-38D §8.3).
-    #[must_use]
     pub fn new(current: &[u8; 32], previous: Option<&[u8; 32]>) -> Self {
         let signing = [current].into_iter().chain(previous).filter_map(derive_signing_key).collect();
         Self { current: derive_key(current), previous: previous.and_then(derive_key), signing }
@@ -135,7 +130,6 @@ impl SessionKeys {
     }
 
     /// Whether there is no key.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.current.is_none()
     }

@@ -26,14 +26,12 @@ pub struct Body {
 
 impl Body {
     /// The parts, in order. An empty body has none.
-    #[must_use]
     pub fn into_parts(mut self) -> Vec<Bytes> {
         self.leading.extend(Some(self.last).filter(|last| !last.is_empty()));
         self.leading
     }
 
     /// The parts joined. A single part is not copied.
-    #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         if self.leading.is_empty() { self.last.clone() } else { self.clone().into_parts().concat().into() }
     }
@@ -98,7 +96,6 @@ pub struct UpstreamRequest {
 
 impl UpstreamRequest {
     /// The headers as one `name:value` line each.
-    #[must_use]
     pub fn header_lines(&self) -> String {
         let pieces = self.headers.iter().flat_map(|(name, value)| [&**name, ":", &**value, "\n"]);
         let mut lines = String::with_capacity(pieces.clone().map(str::len).sum());

@@ -38,7 +38,6 @@ impl ProtocolVersion {
         [Self::V2026_07_28, Self::V2025_11_25, Self::V2025_06_18, Self::V2025_03_26];
 
     /// The revision's date, as messages and headers have it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::V2024_10_07 => "2024-10-07",
@@ -51,7 +50,6 @@ impl ProtocolVersion {
     }
 
     /// Whether the revision has no handshake and no sessions.
-    #[must_use]
     pub const fn is_stateless(self) -> bool {
         matches!(self, Self::V2026_07_28)
     }

@@ -56,7 +56,6 @@ impl PeerCheck {
     ];
 
     /// A description of the failure. Peers parse it from close reasons, so it is part of the protocol.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Certificate => "bad certificate",
@@ -113,13 +112,11 @@ impl PeerRejection {
 
 impl ExpectedPeer {
     /// Accepts any node with `role`.
-    #[must_use]
     pub const fn role(role: Role) -> Self {
         Self { role, region: None, node: None }
     }
 
     /// Accepts only the node that `addr` describes.
-    #[must_use]
     pub fn node(addr: &wire::control::NodeAddr) -> Self {
         Self { role: addr.role, region: Some(addr.region.clone()), node: Some(addr.name.clone()) }
     }

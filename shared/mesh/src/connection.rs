@@ -123,37 +123,31 @@ impl MeshConnection {
     }
 
     /// The peer's verified identity.
-    #[must_use]
     pub fn peer(&self) -> &NodeIdentity {
         &self.shared.peer
     }
 
     /// The certificate that the peer presented in the handshake. The peer may have renewed it since.
-    #[must_use]
     pub fn peer_certificate(&self) -> Option<CertificateDer<'static>> {
         peer_certificate(&self.shared.quinn)
     }
 
     /// The kind of traffic that the connection carries.
-    #[must_use]
     pub fn purpose(&self) -> ConnectionPurpose {
         self.shared.purpose
     }
 
     /// The peer's address.
-    #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.shared.quinn.remote_address()
     }
 
     /// The smoothed round-trip time.
-    #[must_use]
     pub fn rtt(&self) -> Duration {
         self.shared.quinn.rtt()
     }
 
     /// The lowest round-trip time so far, which neither queues nor busy processors raise.
-    #[must_use]
     pub fn min_rtt(&self) -> Duration {
         self.shared.quinn.min_rtt()
     }
@@ -182,7 +176,6 @@ impl MeshConnection {
     }
 
     /// The exact time since the last acknowledgement. [`Self::silence`] counts from the sample that followed it.
-    #[must_use]
     pub fn since_acknowledged(&self) -> Option<Duration> {
         let (_packet, at) = crate::congestion::largest_acked(&self.shared.quinn)?;
         Some(QuicRuntime(self.shared.host.clone()).now().saturating_duration_since(at))
@@ -206,7 +199,6 @@ impl MeshConnection {
     }
 
     /// Whether the connection is open.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.shared.quinn.close_reason().is_none()
     }
@@ -266,13 +258,11 @@ impl MeshConnection {
     }
 
     /// A handle of the same connection whose new streams the peer forwards to `node`.
-    #[must_use]
     pub fn toward(self, node: Name) -> Self {
         Self { onward: Some(node), ..self }
     }
 
     /// The node of [`MeshConnection::toward`].
-    #[must_use]
     pub const fn onward(&self) -> Option<&Name> {
         self.onward.as_ref()
     }

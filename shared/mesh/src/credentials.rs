@@ -178,31 +178,26 @@ impl NodeCredentials {
     }
 
     /// This node's identity.
-    #[must_use]
     pub fn identity(&self) -> NodeIdentity {
         self.keyring().identity.clone()
     }
 
     /// When the certificate expires.
-    #[must_use]
     pub fn expires(&self) -> WallMs {
         self.keyring().expires
     }
 
     /// The certificate in force.
-    #[must_use]
     pub fn certificate(&self) -> CertificateDer<'static> {
         self.keyring().certified.cert.first().cloned().unwrap_or_else(|| Vec::new().into())
     }
 
     /// Whether a CA certificate is among the trusted ones.
-    #[must_use]
     pub fn trusts(&self, authority: &[u8]) -> bool {
         self.keyring().authorities.iter().any(|trusted| trusted.as_ref() == authority)
     }
 
     /// Tells the mesh from others of the same name: a digest of its first trusted CA certificate.
-    #[must_use]
     pub fn mesh_fingerprint(&self) -> u64 {
         let keyring = self.keyring();
         let digest = ring::digest::digest(
@@ -213,7 +208,6 @@ impl NodeCredentials {
     }
 
     /// A secret key for `purpose`, derived from the node's private key with HMAC-SHA256. It changes when that key is replaced.
-    #[must_use]
     pub fn derive_key(&self, purpose: &[u8]) -> [u8; 32] {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.keyring().secret()), purpose);
         let mut key = [0; 32];

@@ -43,13 +43,11 @@ struct DirectoryState {
 
 impl PeerDirectory {
     /// The directory in force.
-    #[must_use]
     pub fn current(&self) -> Arc<NodeDirectory> {
         Arc::clone(&self.state.lock().current)
     }
 
     /// The operators whose certificates are revoked.
-    #[must_use]
     pub fn revoked_operators(&self) -> Vec<Name> {
         let current = self.current();
         let of_operators = current.revoked.iter().filter(|revoked| revoked.role == Role::Operator);
@@ -57,14 +55,12 @@ impl PeerDirectory {
     }
 
     /// The revoked certificates of edges and central nodes.
-    #[must_use]
     pub fn revoked_nodes(&self) -> Vec<Revocation> {
         let current = self.current();
         current.revoked.iter().filter(|revoked| revoked.role != Role::Operator).cloned().collect()
     }
 
     /// The log position of the directory in force.
-    #[must_use]
     pub fn stamp(&self) -> Stamp {
         self.state.lock().stamp
     }
@@ -112,7 +108,6 @@ impl PeerDirectory {
     }
 
     /// The endpoint's open connections.
-    #[must_use]
     pub fn connections(&self) -> Vec<MeshConnection> {
         let state = self.state.lock();
         state
@@ -133,7 +128,6 @@ impl PeerDirectory {
     }
 
     /// The hosts at which `node` may be reached besides its registered address: announced, configured, then observed.
-    #[must_use]
     pub fn hosts(&self, node: &Name) -> Vec<(String, u16)> {
         let state = self.state.lock();
         let named = state.current.hosts.get(node).into_iter().chain(state.configured.get(node)).cloned();

@@ -130,19 +130,16 @@ impl MeshEndpoint {
     }
 
     /// This node's identity.
-    #[must_use]
     pub fn identity(&self) -> NodeIdentity {
         self.shared.credentials.identity()
     }
 
     /// This node's credentials.
-    #[must_use]
     pub fn credentials(&self) -> &NodeCredentials {
         &self.shared.credentials
     }
 
     /// The revocations and further addresses that apply to this endpoint's peers.
-    #[must_use]
     pub fn directory(&self) -> &PeerDirectory {
         &self.shared.directory
     }

@@ -100,7 +100,6 @@ pub enum MeshError {
 
 impl MeshError {
     /// Whether an authenticated peer refused this node's certificate as revoked.
-    #[must_use]
     pub const fn is_revocation(&self) -> bool {
         matches!(self, Self::RefusedByPeer { check: Some(PeerCheck::Revoked), .. })
     }

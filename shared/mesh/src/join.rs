@@ -69,20 +69,17 @@ pub enum JoinTokenError {
 }
 
 /// The SHA-256 under which central stores a token's secret or a node's public key.
-#[must_use]
 pub fn hash(bytes: &[u8]) -> KeyHash {
     KeyHash::of_digest(digest(&SHA256, bytes).as_ref())
 }
 
 /// The public id of a token: the first 48 bits of its secret's hash, in hexadecimal.
-#[must_use]
 pub fn token_id(hash: &KeyHash) -> String {
     hash.0.iter().take(6).map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl JoinToken {
     /// Creates a token with a random secret, pinned to a CA certificate in DER.
-    #[must_use]
     pub fn generate(host: &Host, authority: &[u8]) -> Self {
         let mut secret = [0; SECRET_BYTES];
         host.fill_random(&mut secret);
@@ -90,19 +87,16 @@ impl JoinToken {
     }
 
     /// Makes this the token of a machine.
-    #[must_use]
     pub fn for_machine(self, invitation: MachineInvitation) -> Self {
         Self { machine: Some(invitation), ..self }
     }
 
     /// `None` for a token of `portolan nodes join-tokens create`, with which only single nodes join.
-    #[must_use]
     pub const fn machine(&self) -> Option<&MachineInvitation> {
         self.machine.as_ref()
     }
 
     /// Whether the token is of the mesh whose CA certificates are in the PEM text `authorities`.
-    #[must_use]
     pub fn is_pinned_to(&self, authorities: &str) -> bool {
         CertificateDer::pem_slice_iter(authorities.as_bytes())
             .map_while(Result::ok)
@@ -130,7 +124,6 @@ impl JoinToken {
     }
 
     /// The secret that a [`JoinRequest`] carries.
-    #[must_use]
     pub const fn secret(&self) -> &[u8] {
         &self.secret
     }

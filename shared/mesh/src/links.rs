@@ -92,19 +92,16 @@ struct DialBackoff {
 
 impl PeerLinks {
     /// Creates links for calls and control sessions.
-    #[must_use]
     pub fn new(endpoint: MeshEndpoint) -> Self {
         Self::for_purpose(endpoint, ConnectionPurpose::Calls)
     }
 
     /// Creates links for `purpose`.
-    #[must_use]
     pub fn for_purpose(endpoint: MeshEndpoint, purpose: ConnectionPurpose) -> Self {
         Self { shared: Arc::new(LinksInner { endpoint, purpose, links: Lock::default() }) }
     }
 
     /// The local endpoint.
-    #[must_use]
     pub fn endpoint(&self) -> &MeshEndpoint {
         &self.shared.endpoint
     }
@@ -165,21 +162,18 @@ impl PeerLinks {
     }
 
     /// Returns the pooled connection to `node` if it is open and not stale. Never dials.
-    #[must_use]
     pub fn live(&self, node: &Name) -> Option<MeshConnection> {
         let link = self.shared.links.lock().get(node).cloned();
         link.and_then(|link| link.live())
     }
 
     /// As [`Self::live`], but also if the connection is stale. Probes on it let its calls go on soon after an outage.
-    #[must_use]
     pub fn open(&self, node: &Name) -> Option<MeshConnection> {
         let link = self.shared.links.lock().get(node).cloned();
         link.and_then(|link| link.open())
     }
 
     /// The round-trip time of each open connection.
-    #[must_use]
     pub fn rtts(&self) -> Vec<(Name, Duration)> {
         let links = self.shared.links.lock();
         links.iter().filter_map(|(name, link)| Some((name.clone(), link.live()?.rtt()))).collect()

@@ -156,7 +156,6 @@ pub fn first_certificate(pem: &str) -> Result<CertificateDer<'static>, PkiError>
 }
 
 /// Whether a node certificate is valid at `now` under the first CA of the PEM text `authorities`.
-#[must_use]
 pub fn is_signed_by(certificate: &CertificateDer<'_>, authorities: &str, now: WallMs) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(first_certificate(authorities).ok());
@@ -219,7 +218,6 @@ pub struct CertificateInfo {
 
 impl CertificateInfo {
     /// The time at which the certificate was first issued. A renewal by central keeps it.
-    #[must_use]
     pub fn issued(&self) -> WallMs {
         self.begins.plus(BACKDATE)
     }

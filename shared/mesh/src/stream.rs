@@ -133,7 +133,6 @@ impl FrameSender {
     }
 
     /// An empty batch with room for `data_len` bytes of a body and the messages around it.
-    #[must_use]
     pub fn batch(&self, data_len: usize) -> crate::FrameBatch {
         crate::FrameBatch::new(self.formats.in_force(), data_len)
     }

@@ -45,26 +45,22 @@ impl EmulatorStats {
     }
 
     /// Whether the emulator ran at real-time priority.
-    #[must_use]
     pub const fn is_urgent(&self) -> bool {
         self.is_real_time
     }
 
     /// The number of packets delivered.
-    #[must_use]
     pub const fn delivered(&self) -> u64 {
         self.delivered
     }
 
     /// The number of packets dropped because the emulator's queue was full or delivery to a host failed. Emulated
     /// packet loss is not counted.
-    #[must_use]
     pub const fn dropped(&self) -> u64 {
         self.dropped
     }
 
     /// The lateness at the quantile `per_mille` / 1,000, rounded up to 10 µs and capped at 100 ms.
-    #[must_use]
     pub fn within(&self, per_mille: u64) -> Duration {
         let rank = self.delivered.saturating_mul(per_mille).div_ceil(1_000);
         let mut seen = 0;
@@ -76,7 +72,6 @@ impl EmulatorStats {
     }
 
     /// Whether the machine was too busy for the run's results to be valid.
-    #[must_use]
     pub fn is_void(&self) -> bool {
         self.within(990) > MAX_P99_LATENESS
     }

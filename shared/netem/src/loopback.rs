@@ -49,26 +49,22 @@ pub struct RelayedHost {
 
 impl Loopback {
     /// Chooses addresses for `hosts` hosts, at most 250.
-    #[must_use]
     pub fn new(hosts: usize) -> Self {
         let [.., high, low] = std::process::id().to_be_bytes();
         Self { hosts: hosts.min(MAX_HOSTS), pid_bits: [high % 64, low] }
     }
 
     /// The number of hosts.
-    #[must_use]
     pub const fn hosts(self) -> usize {
         self.hosts
     }
 
     /// The public address of a host, at which other hosts reach it.
-    #[must_use]
     pub fn public_addr(self, host: usize) -> Ipv4Addr {
         self.address(PUBLIC_BASE, host)
     }
 
     /// The private address of a host, which its processes bind.
-    #[must_use]
     pub fn private_addr(self, host: usize) -> Ipv4Addr {
         self.address(PRIVATE_BASE, host)
     }

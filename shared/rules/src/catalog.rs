@@ -7,7 +7,6 @@ use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Catalog, Key, Model, ModelRating, Route, RouteTarget};
 
 /// The policies of a key, its app and its tenant. The first that sets a label or the environment decides.
-#[must_use]
 pub fn caller_policies<'a>(catalog: &'a Catalog, key: &'a Key) -> [Option<&'a CallerPolicy>; 3] {
     let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()));
     [
@@ -36,7 +35,6 @@ pub fn rated_models<'a>(
 }
 
 /// The model that `route` wraps: it has the route's name and is among its targets, so clients know it only by the route.
-#[must_use]
 pub fn wrapped_model<'a>(catalog: &'a Catalog, route: &Route) -> Option<Cow<'a, Model>> {
     let is_target = || rated_models(catalog, &route.targets).any(|(name, _quality)| *name == route.name);
     is_target().then(|| catalog.find_model(route.name.as_str())).flatten()

@@ -170,13 +170,11 @@ impl Condition {
     }
 
     /// An estimate of the work of one evaluation, in operators.
-    #[must_use]
     pub const fn cost(&self) -> u32 {
         self.cost
     }
 
     /// Whether the condition reads or tests the caller's label `name`.
-    #[must_use]
     pub fn reads_label(&self, name: &str) -> bool {
         self.reads_entry(MapVariable::Labels, name)
     }
@@ -186,7 +184,6 @@ impl Condition {
     }
 
     /// Whether the condition reads or tests the caller's environment.
-    #[must_use]
     pub fn reads_environment(&self) -> bool {
         self.root.reads(&|field| matches!(field, Field::Variable(Variable::Environment)))
     }

@@ -27,7 +27,6 @@ pub struct ExampleFacts {
 
 impl ExampleFacts {
     /// The variables that all calls of a key share.
-    #[must_use]
     pub fn of_key(catalog: &Catalog, key: &Key) -> Self {
         let text = |text: &str| Value::Text(text.to_owned().into());
         let names = [

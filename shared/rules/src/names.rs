@@ -10,14 +10,12 @@ use crate::variable::{MapVariable, Variable};
 
 impl Condition {
     /// Whether a caller of `tenant` may get another result because its app has this name.
-    #[must_use]
     pub fn singles_out_app(&self, tenant: &str, name: &str) -> bool {
         let known = |field: &Field| matches!(field, Field::Variable(Variable::Tenant | Variable::App));
         self.singles_out(NamedCaller { tenant, variable: Variable::App, name }, known)
     }
 
     /// Whether a caller of `tenant` may get another result because its key has this name.
-    #[must_use]
     pub fn singles_out_key(&self, tenant: &str, name: &str) -> bool {
         let known = |field: &Field| matches!(field, Field::Variable(Variable::Tenant | Variable::Key));
         self.singles_out(NamedCaller { tenant, variable: Variable::Key, name }, known)

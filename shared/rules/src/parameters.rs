@@ -46,7 +46,6 @@ impl Parameter {
     ];
 
     /// The name in a rule's `parameters`.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::MaxTokens => "max_tokens",

@@ -65,19 +65,16 @@ pub struct RuleSet {
 
 impl CompiledRule {
     /// The reason why the condition does not compile. Such a condition is undecided for every call.
-    #[must_use]
     pub fn error(&self) -> Option<&ConditionError> {
         self.condition.as_ref()?.as_ref().err()
     }
 
     /// Describes an error of the condition. The text holds nothing from the call.
-    #[must_use]
     pub fn describe(&self, error: EvalError) -> String {
         Condition::describe(self.compiled(), error)
     }
 
     /// The number of rules below it, which follow it in the set.
-    #[must_use]
     pub const fn descendants(&self) -> usize {
         self.descendants
     }
@@ -109,13 +106,11 @@ impl CompiledRule {
 }
 
 /// The rules with their inherited actions, each before those nested in it, as in [`RouteRules::with_paths`].
-#[must_use]
 pub fn effective_rules(rules: &RouteRules) -> Vec<Rule> {
     flattened(rules).into_iter().map(|compiled| compiled.rule).collect()
 }
 
 /// Whether `rule` or one below it denies calls, keeps them to some models or replicas, or limits them.
-#[must_use]
 pub fn may_restrict(rule: &Rule) -> bool {
     let mut flat = Vec::new();
     flatten(rule, None, &mut flat);
@@ -183,7 +178,6 @@ fn inherit(rule: &mut Rule, parent: &Rule) {
 
 impl RuleSet {
     /// Compiles all rules. A condition with an error affects only its own rule; see [`CompiledRule::error`].
-    #[must_use]
     pub fn compile(source: &RouteRules) -> Self {
         let mut rules = flattened(source);
         for compiled in &mut rules {
@@ -212,56 +206,47 @@ impl RuleSet {
     }
 
     /// All rules, in the order of [`effective_rules`].
-    #[must_use]
     pub fn rules(&self) -> &[CompiledRule] {
         &self.rules
     }
 
     /// Whether any condition reads or tests the entry `key` of `map`.
-    #[must_use]
     pub fn reads_entry(&self, map: MapVariable, key: &str) -> bool {
         self.rules.iter().filter_map(CompiledRule::compiled).any(|condition| condition.reads_entry(map, key))
     }
 
     /// Whether any condition reads this top-level member of the body.
-    #[must_use]
     pub fn reads_member(&self, name: &str) -> bool {
         self.body_members.iter().any(|member| member == name)
     }
 
     /// Whether any condition reads the body.
-    #[must_use]
     pub const fn reads_body(&self) -> bool {
         !self.body_members.is_empty()
     }
 
     /// Whether any condition reads or tests `variable`.
-    #[must_use]
     pub fn reads_variable(&self, variable: Variable) -> bool {
         self.fields.contains(&Field::Variable(variable))
     }
 
     /// Copies those `facts` of a call with `body` that the conditions read.
-    #[must_use]
     pub fn copy_facts(&self, facts: &dyn Facts, body: Bytes) -> CopiedFacts {
         CopiedFacts::new(&self.fields, facts, body)
     }
 
     /// The rules that may apply to some call of a key. `key` gives its tenant, app, name, environment and labels.
-    #[must_use]
     pub fn possible_for(&self, key: &dyn Facts) -> Vec<&Rule> {
         self.possible(&Evaluator::partial(key, Field::is_of_key, self.slots))
     }
 
     /// The rules that may apply to some call of a tenant.
-    #[must_use]
     pub fn possible_for_tenant(&self, tenant: &str) -> Vec<&Rule> {
         let is_known = |field: &Field| *field == Field::Variable(Variable::Tenant);
         self.possible(&Evaluator::partial(&ExampleFacts::of_tenant(tenant), is_known, self.slots))
     }
 
     /// The first rule that denies calls of a key because it lacks a label or the environment, with the reason.
-    #[must_use]
     pub fn denial_for(&self, key: &dyn Facts) -> Option<(&Rule, String)> {
         let evaluator = Evaluator::partial(key, Field::is_of_key, self.slots);
         let mut next = 0;

@@ -41,13 +41,11 @@ impl EvalError {
     pub const REASONS: [&str; 5] = ["missing_field", "wrong_type", "arithmetic", "work_limit", "invalid"];
 
     /// Whether the condition has a result that this node could not compute.
-    #[must_use]
     pub const fn is_undecided(self) -> bool {
         matches!(self, Self::Limit | Self::Invalid)
     }
 
     /// An index into [`Self::REASONS`].
-    #[must_use]
     pub const fn reason(self) -> usize {
         match self {
             Self::Missing(_) => 0,

@@ -45,7 +45,6 @@ macro_rules! variables {
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// The name in conditions.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
@@ -150,7 +149,6 @@ impl MapVariable {
     pub const ALL: [Self; 3] = [Self::Headers, Self::Query, Self::Labels];
 
     /// The name in conditions.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Headers => "request.headers",

@@ -47,20 +47,17 @@ impl Host {
     }
 
     /// The age of the oldest unfinished write; zero if there is none.
-    #[must_use]
     pub fn oldest_write_age(&self) -> Duration {
         let oldest = self.pending_writes().lock().started.values().next().copied();
         oldest.map_or(Duration::ZERO, |started| self.now().since(started))
     }
 
     /// Whether the disk hangs.
-    #[must_use]
     pub fn is_disk_stalled(&self) -> bool {
         self.oldest_write_age() >= DISK_STALL_THRESHOLD
     }
 
     /// Probes the disk of `dir` whenever no other write shows that it works, until the returned task is dropped.
-    #[must_use]
     pub fn start_disk_probe(&self, dir: &Path) -> crate::AbortOnDrop<()> {
         self.spawn("disk-probe", probe_when_idle(self.clone(), dir.join(PROBE_FILE))).abort_on_drop()
     }

@@ -16,7 +16,6 @@ pub struct Environment {
 
 impl Environment {
     /// Creates an environment from the names and values of variables.
-    #[must_use]
     pub fn new(variables: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>) -> Self {
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         Self { variables, ..Self::default() }
@@ -35,13 +34,11 @@ impl Environment {
     }
 
     /// The process's limit of open files.
-    #[must_use]
     pub const fn open_files(&self) -> Option<u64> {
         self.open_files
     }
 
     /// The value of a variable, trimmed. An empty variable counts as unset.
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
@@ -53,7 +50,6 @@ impl Environment {
     }
 
     /// The certificates of the system's CA store, in DER.
-    #[must_use]
     pub fn authorities(&self) -> &[Bytes] {
         &self.authorities
     }

@@ -19,19 +19,16 @@ impl FormatLevels {
     }
 
     /// The newest level that this process reads. It is the build's, except in tests of upgrades.
-    #[must_use]
     pub const fn supported(&self) -> u16 {
         self.supported
     }
 
     /// The highest level that this process may send or store. [`MIN_LEVEL`] until the node learns otherwise.
-    #[must_use]
     pub fn in_force(&self) -> u16 {
         self.in_force.load(Ordering::Acquire)
     }
 
     /// Whether the level in force has `feature`, so that every node of the mesh supports it.
-    #[must_use]
     pub fn supports(&self, feature: Feature) -> bool {
         feature.exists_at(self.in_force())
     }

@@ -22,7 +22,6 @@ tokio::task_local! {
 }
 
 /// Returns the host of the running task, for libraries that spawn without a handle.
-#[must_use]
 pub fn current() -> Option<Host> {
     CURRENT.try_with(Clone::clone).ok()
 }
@@ -50,13 +49,11 @@ pub struct Elapsed;
 
 impl Host {
     /// Creates a host backed by the operating system. Must be called within a tokio runtime.
-    #[must_use]
     pub fn real() -> Self {
         Self::from_parts(crate::real::parts())
     }
 
     /// Creates a host from custom implementations.
-    #[must_use]
     pub fn from_parts(parts: HostParts) -> Self {
         Self(Arc::new(HostInner {
             parts,
@@ -74,52 +71,44 @@ impl Host {
     }
 
     /// The environment of this process. Empty unless one was supplied.
-    #[must_use]
     pub fn environment(&self) -> &Environment {
         &self.0.environment
     }
 
     /// The same host for a new process that supports formats only up to `level`, as an older release does.
-    #[must_use]
     pub fn supporting(self, level: u16) -> Self {
         Self(Arc::new(HostInner { formats: FormatLevels::new(level), ..Arc::unwrap_or_clone(self.0) }))
     }
 
     /// The format levels of this process.
-    #[must_use]
     #[inline]
     pub fn formats(&self) -> &FormatLevels {
         &self.0.formats
     }
 
     /// The host's implementations, for building a host that replaces one of them.
-    #[must_use]
     pub fn parts(&self) -> &HostParts {
         &self.0.parts
     }
 
     /// Monotonic time since the host started.
-    #[must_use]
     #[inline]
     pub fn now(&self) -> Mono {
         self.0.parts.clock.mono()
     }
 
     /// Wall-clock time: the system's, unless that is more than two seconds from the mesh's. It may jump in either direction.
-    #[must_use]
     pub fn wall(&self) -> WallMs {
         self.0.time.wall(self.now(), self.system_wall())
     }
 
     /// The time by which data is deleted for its age. It is never after [`Host::wall`], and follows a jump of all clocks
     /// only hours later.
-    #[must_use]
     pub fn retention_wall(&self) -> WallMs {
         self.0.time.retention(self.now(), self.system_wall())
     }
 
     /// The mesh's time, if this process has learned it recently.
-    #[must_use]
     pub fn mesh_time(&self) -> Option<WallMs> {
         self.0.time.agreed(self.now())
     }
@@ -130,7 +119,6 @@ impl Host {
     }
 
     /// This machine's own wall clock, for comparison with others.
-    #[must_use]
     pub fn system_wall(&self) -> WallMs {
         self.0.parts.clock.wall()
     }
@@ -213,13 +201,11 @@ impl Host {
     }
 
     /// The load on the host's threads; `None` if work takes no time, as in a simulation.
-    #[must_use]
     pub fn scheduler_load(&self) -> Option<SchedulerLoad> {
         self.0.parts.tasks.load()
     }
 
     /// See [`crate::HostNetwork::lacks_sockets`].
-    #[must_use]
     pub fn lacks_sockets(&self) -> bool {
         self.0.parts.net.lacks_sockets()
     }
@@ -257,7 +243,6 @@ impl Host {
     }
 
     /// The host's disk.
-    #[must_use]
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.0.parts.disk
     }
@@ -272,7 +257,6 @@ impl Host {
     }
 
     /// A random number.
-    #[must_use]
     pub fn random_u64(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill_random(&mut bytes);
@@ -280,7 +264,6 @@ impl Host {
     }
 
     /// A random number of 128 bits.
-    #[must_use]
     pub fn random_u128(&self) -> u128 {
         let mut bytes = [0; 16];
         self.fill_random(&mut bytes);
@@ -302,13 +285,11 @@ impl<T> Task<T> {
     }
 
     /// Whether the task has ended.
-    #[must_use]
     pub fn is_finished(&self) -> bool {
         self.abort.is_finished()
     }
 
     /// Returns a guard that aborts the task when dropped.
-    #[must_use]
     pub fn abort_on_drop(self) -> AbortOnDrop<T> {
         AbortOnDrop(self)
     }

@@ -27,7 +27,6 @@ const WITHOUT_HARD_LIMIT: u64 = 1 << 20;
 const RESERVED: u64 = 256;
 
 /// The highest limit that this process can give itself.
-#[must_use]
 pub fn hard_limit() -> u64 {
     getrlimit(Resource::Nofile).maximum.unwrap_or(WITHOUT_HARD_LIMIT).min(*KERNEL_LIMIT)
 }

@@ -19,7 +19,6 @@ pub struct SchedulerLoad {
 
 impl SchedulerLoad {
     /// Whether more tasks are runnable than the workers' own queues hold.
-    #[must_use]
     pub const fn is_backlogged(self) -> bool {
         self.shared_tasks > MAX_SHARED_TASKS
     }

@@ -46,7 +46,6 @@ impl Drop for TrackingGuard {
 
 impl StopHandle {
     /// Creates a handle and its token.
-    #[must_use]
     pub fn new() -> (Self, StopToken) {
         let signal = Arc::<StopSignal>::default();
         (Self(Arc::clone(&signal)), StopToken(signal))
@@ -74,7 +73,6 @@ impl StopHandle {
     }
 
     /// Returns another token for this handle.
-    #[must_use]
     pub fn subscribe(&self) -> StopToken {
         StopToken(Arc::clone(&self.0))
     }
@@ -88,7 +86,6 @@ impl Drop for StopHandle {
 
 impl StopToken {
     /// Whether a stop was requested.
-    #[must_use]
     #[inline]
     pub fn is_requested(&self) -> bool {
         self.0.is_requested.load(Ordering::SeqCst)

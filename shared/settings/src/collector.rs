@@ -43,7 +43,6 @@ pub enum OtlpProtocol {
 
 impl OtlpProtocol {
     /// The protocol that OpenTelemetry calls `name`.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name.to_ascii_lowercase().as_str() {
             "http/protobuf" => Some(Self::Http),
@@ -55,7 +54,6 @@ impl OtlpProtocol {
 
 impl CollectorConfig {
     /// The collector at `url`, without other settings. `None` if that is not a collector's URL.
-    #[must_use]
     pub fn at(url: &str) -> Option<Self> {
         let (endpoint, user_info) = endpoint(url).ok()?;
         Some(Self {
@@ -69,7 +67,6 @@ impl CollectorConfig {
     }
 
     /// The URL that spans are posted to.
-    #[must_use]
     pub fn traces_url(&self) -> String {
         format!("{}{TRACES_PATH}", self.endpoint)
     }

@@ -10,7 +10,6 @@ const MAX_EXPONENT: u16 = 400;
 
 /// Rewrites a decimal number of YAML 1.2 or TOML, such as `1_000`, `.5` or `2.5e-06`, exactly, as digits with a sign and a
 /// fraction only where needed. Returns `None` for anything else.
-#[must_use]
 pub fn normalize(text: &str) -> Option<String> {
     let digits = |part: &str| {
         let is_group = |group: &str| !group.is_empty() && group.bytes().all(|byte| byte.is_ascii_digit());
@@ -61,7 +60,6 @@ pub fn dollars(text: &str) -> Result<NanoUsd, String> {
 }
 
 /// Formats an amount so that [`dollars`] parses it back.
-#[must_use]
 pub fn text(amount: NanoUsd) -> String {
     // Every response has a cost, and `format!` would take most of the time.
     let digits = amount.0.to_string();

@@ -23,7 +23,6 @@ pub struct SettingError {
 
 impl SettingError {
     /// Creates an error that concerns no single file.
-    #[must_use]
     pub const fn unplaced(what: String) -> Self {
         Self { file: String::new(), line: 0, column: 0, field: String::new(), what }
     }
@@ -43,7 +42,6 @@ impl fmt::Display for SettingError {
 }
 
 /// Formats errors for display, one per line.
-#[must_use]
 pub fn list(faults: &[SettingError]) -> String {
     faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 /// Replaces control characters, line separators and bidirectional controls with JSON escapes, such as `\n` and
 /// `\u001b`. JSON text therefore keeps its meaning, apart from whitespace.
-#[must_use]
 pub fn escape_controls(text: &str) -> Cow<'_, str> {
     if !text.contains(is_control) {
         return Cow::Borrowed(text);

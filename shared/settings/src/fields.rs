@@ -24,7 +24,6 @@ pub struct SettingNode<'a> {
 
 impl<'a> SettingNode<'a> {
     /// The value of a mapping's field, unless it is absent or null.
-    #[must_use]
     pub fn field(&self, name: &str) -> Option<Self> {
         let ValueKind::Map(fields) = &self.value.kind else { return None };
         let (_key, value) = fields.iter().find(|(key, value)| key.name == name && !value.is_null())?;
@@ -32,7 +31,6 @@ impl<'a> SettingNode<'a> {
     }
 
     /// The items of a list.
-    #[must_use]
     pub fn items(&self) -> Option<Vec<Self>> {
         let ValueKind::List(items) = &self.value.kind else { return None };
         let item = |(at, value): (usize, &'a SettingValue)| Self {
@@ -236,13 +234,11 @@ impl<'a, 'f> FieldReader<'a, 'f> {
     }
 
     /// Whether the mapping has a value for `name`.
-    #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.fields.iter().any(|(key, value, _taken)| key.name == name && !value.is_null())
     }
 
     /// Returns a field without marking it as read.
-    #[must_use]
     pub fn peek(&self, name: &str) -> Option<SettingNode<'a>> {
         self.node.field(name)
     }

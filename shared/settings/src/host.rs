@@ -19,25 +19,21 @@ pub struct HostPort {
 
 impl HostPort {
     /// Returns the socket address if the host is a literal IP address.
-    #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.host.parse().ok()?, self.port))
     }
 
     /// Whether the host is `localhost` or a loopback address.
-    #[must_use]
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.address().is_some_and(|at| at.ip().to_canonical().is_loopback())
     }
 
     /// The literal address; for a name, `0.0.0.0` with the port, which stands for "not resolved yet".
-    #[must_use]
     pub fn address_or_unspecified(&self) -> SocketAddr {
         self.address().unwrap_or_else(|| SocketAddr::from(([0, 0, 0, 0], self.port)))
     }
 
     /// The host and the port.
-    #[must_use]
     pub fn pair(&self) -> (String, u16) {
         (self.host.clone(), self.port)
     }

@@ -16,14 +16,12 @@ const MIN_PREFIXED_LEN: usize = 12;
 const MIN_RANDOM_LEN: usize = 20;
 
 /// Replaces every word that looks like a secret with asterisks. Digests after `sha256:` are kept.
-#[must_use]
 pub fn redact(text: &str) -> String {
     redact_words(text, is_word_character)
 }
 
 /// Like [`redact`], for text that enters replicated state, where every build must get the same result. Words are ASCII,
 /// because Unicode's classes of characters change with the compiler.
-#[must_use]
 pub fn redact_stable(text: &str) -> String {
     redact_words(text, |c| c.is_ascii() && is_word_character(c))
 }

@@ -98,7 +98,6 @@ pub struct VaultField {
 
 impl SecretReference {
     /// A spelling that equal references share. It can hold part of a secret, so it must not be shown.
-    #[must_use]
     pub fn id(&self) -> String {
         match self {
             Self::Variables(text) => text.spelling(),
@@ -234,7 +233,6 @@ impl fmt::Display for VaultField {
 }
 
 /// Whether `path` has at most 512 bytes, is safe in a URL, and cannot leave a prefix that it begins with.
-#[must_use]
 pub fn is_vault_path(path: &str) -> bool {
     let is_segment = |segment: &str| {
         !matches!(segment, "" | "." | "..")
@@ -269,7 +267,6 @@ pub fn secret(value: &SettingValue) -> Result<SecretValue, String> {
 }
 
 /// Whether a secret field would take `text` for a reference, so that it must be written as `{literal: TEXT}`.
-#[must_use]
 pub fn is_reference(text: &str) -> bool {
     !matches!(from_text(text), Ok(SecretValue::Literal(_)))
 }

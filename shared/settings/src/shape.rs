@@ -69,14 +69,12 @@ pub enum Field {
 }
 
 impl Field {
-    #[must_use]
     pub const fn new(key: &'static str, doc: &'static str, shape: Shape) -> Self {
         Self::Key { key, doc, shape }
     }
 }
 
 /// The JSON Schema of a file whose top-level keys are `fields`.
-#[must_use]
 pub fn file_schema(title: &str, source: &str, fields: &[Field]) -> Value {
     let mut writer = SchemaWriter::default();
     let root = writer.object(fields);
@@ -98,7 +96,6 @@ impl SchemaWriter {
     }
 
     /// The whole document, with the keywords of `root`. `source` is the path of the declarations.
-    #[must_use]
     pub fn finish(self, title: &str, source: &str, root: &Value) -> Value {
         let mut document = Map::new();
         document.insert("$schema".to_owned(), "https://json-schema.org/draft/2020-12/schema".into());
@@ -187,7 +184,6 @@ fn describe(doc: &str, shape: &Shape) -> String {
 }
 
 /// The text of a schema's file.
-#[must_use]
 pub fn schema_text(schema: &Value) -> String {
     format_schema("", schema, "") + "\n"
 }

@@ -1,7 +1,6 @@
 //! Suggestions for misspelled names.
 
 /// The known name closest to the misspelled `wrong`, if one is close enough.
-#[must_use]
 pub fn nearest<'n>(wrong: &str, known: &[&'n str]) -> Option<&'n str> {
     let max_edits = |name: &str| 2.max(name.len() / 3);
     // The difference in length is a lower bound on the distance, and keeps a long input cheap.

@@ -52,21 +52,18 @@ pub struct SyntaxError {
 
 impl SettingValue {
     /// Whether the value is empty.
-    #[must_use]
     pub const fn is_null(&self) -> bool {
         matches!(self.kind, ValueKind::Null)
     }
 
     /// Whether the value is a YAML scalar with a tag of some application, such as `!env NAME`. The tree holds it as a
     /// mapping from the tag to the scalar, so that no parser of scalars takes it for the bare value.
-    #[must_use]
     pub fn is_tagged(&self) -> bool {
         let ValueKind::Map(fields) = &self.kind else { return false };
         matches!(fields.as_slice(), [(tag, scalar)] if tag.name.starts_with('!') && tag.at == scalar.at)
     }
 
     /// The value's type, for error messages.
-    #[must_use]
     pub fn describe(&self) -> &'static str {
         match &self.kind {
             ValueKind::Null => "nothing",
@@ -80,7 +77,6 @@ impl SettingValue {
     }
 
     /// The position of the field at `path` (such as `replicas[0].url`), or of its nearest existing ancestor.
-    #[must_use]
     pub fn position_of(&self, path: &str) -> SourcePosition {
         let mut value = self;
         for step in path.split(['.', '[']).filter(|step| !step.is_empty()) {

@@ -31,7 +31,6 @@ const AZURE_DOMAINS: [&str; 7] = [
 
 /// Whether `host` is a model API that the identity's cloud operates. A cloud's other hosts do not qualify: some are
 /// controlled by its customers, and others would let a provider's configuration act with the node's permissions.
-#[must_use]
 pub fn is_model_api(identity: &CloudIdentity, host: &str) -> bool {
     let host = host.to_ascii_lowercase();
     let labels: Vec<_> = host.split('.').collect();
@@ -66,7 +65,6 @@ fn is_aws_model_api(labels: &[&str]) -> bool {
 }
 
 /// Whether `name` has the form of `eu-central-1`. S3's labels, below which customers choose names, do not.
-#[must_use]
 pub fn is_aws_region(name: &str) -> bool {
     name.rsplit_once('-').is_some_and(|(words, number)| {
         number.parse::<u8>().is_ok() && words.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
@@ -74,7 +72,6 @@ pub fn is_aws_region(name: &str) -> bool {
 }
 
 /// Reads the XML response of STS. Returns the credential in the form that [`crate::sigv4`] takes, and its lifetime.
-#[must_use]
 pub fn aws_sts_credential(body: &[u8], now: WallMs) -> Option<(String, Duration)> {
     let body = str::from_utf8(body).ok()?;
     let fields = ["AccessKeyId", "SecretAccessKey", "SessionToken", "Expiration"];
@@ -82,7 +79,6 @@ pub fn aws_sts_credential(body: &[u8], now: WallMs) -> Option<(String, Duration)
 }
 
 /// Like [`aws_sts_credential`], for the JSON of the container and instance metadata endpoints.
-#[must_use]
 pub fn aws_metadata_credential(body: &[u8], now: WallMs) -> Option<(String, Duration)> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let fields = ["AccessKeyId", "SecretAccessKey", "Token", "Expiration"];
@@ -99,7 +95,6 @@ fn aws_credential(
 }
 
 /// Reads the response of Google's `generateAccessToken`, which impersonates a service account.
-#[must_use]
 pub fn google_impersonated_token(body: &[u8], now: WallMs) -> Option<(String, Duration)> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let token = body.get("accessToken")?.as_str().filter(|token| is_visible(token))?;
@@ -107,7 +102,6 @@ pub fn google_impersonated_token(body: &[u8], now: WallMs) -> Option<(String, Du
 }
 
 /// Reads the token of an Azure managed identity. The endpoint caches tokens, so `expires_on` takes precedence.
-#[must_use]
 pub fn azure_managed_token(body: &[u8], now: WallMs) -> Option<(String, Duration)> {
     let (token, lifetime) = oauth2::token(body)?;
     let body: Value = serde_json::from_slice(body).ok()?;
@@ -116,7 +110,6 @@ pub fn azure_managed_token(body: &[u8], now: WallMs) -> Option<(String, Duration
 }
 
 /// Returns the code of an error response, such as `InvalidIdentityToken`. The rest may echo a token.
-#[must_use]
 pub fn error_code(body: &[u8]) -> Option<String> {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let in_json =

@@ -60,7 +60,6 @@ pub fn check(auth: &Auth, credential: &str) -> Result<(), CredentialFormatError>
 }
 
 /// Percent-encodes `text` for a path segment, query or form.
-#[must_use]
 pub fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }

@@ -71,7 +71,6 @@ impl TokenRequest {
     }
 
     /// Builds a JWT bearer request from a signed token.
-    #[must_use]
     pub fn jwt_bearer(token: &str) -> Self {
         let form =
             form(&[("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", token)]);
@@ -80,7 +79,6 @@ impl TokenRequest {
 }
 
 /// Returns the bearer token and its lifetime from a successful response; `None` if there is none.
-#[must_use]
 pub fn token(body: &[u8]) -> Option<(String, Duration)> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let bearer =
@@ -99,7 +97,6 @@ pub fn token(body: &[u8]) -> Option<(String, Duration)> {
 }
 
 /// Returns the standard code of an error response. The other fields are ignored because they may echo the credential.
-#[must_use]
 pub fn error(body: &[u8]) -> Option<&'static str> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let code = body.get("error")?;
@@ -111,7 +108,6 @@ pub(crate) fn client(credential: &str) -> Result<(&str, &str), CredentialFormatE
 }
 
 /// Encodes parameters as `application/x-www-form-urlencoded`.
-#[must_use]
 pub fn form(params: &[(&str, &str)]) -> String {
     let params: Vec<_> = params
         .iter()

@@ -30,7 +30,6 @@ pub fn sign(
 
 /// The headers that sign a `request` without a query for Google Cloud Storage, with the id and secret of an HMAC key.
 /// With a `generation`, the request applies only to that version of its object; 0 stands for none.
-#[must_use]
 pub fn sign_google_storage(
     key: [&str; 2],
     request: &SignableRequest<'_>,

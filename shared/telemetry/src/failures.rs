@@ -98,7 +98,6 @@ struct ClassBuffer {
 
 impl FailureLog {
     /// Starts a log of at most `max_bytes` in `dir`; 0 disables it. `dropped` counts the records that are lost.
-    #[must_use]
     pub fn start(host: &Host, dir: PathBuf, max_bytes: usize, dropped: Counter, stop: StopToken) -> Self {
         if max_bytes == 0 {
             return Self(None);

@@ -111,7 +111,6 @@ pub struct SharedMetric {
 }
 
 /// Every metric of either kind of node, in the order of their names.
-#[must_use]
 pub fn descriptors() -> BTreeSet<MetricDescriptor> {
     let mut all = BTreeSet::new();
     for exporter in [EdgeMetrics::new().exporter(), CentralMetrics::new().exporter()] {

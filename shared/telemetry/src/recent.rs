@@ -141,7 +141,6 @@ impl RecentEntry {
 
 impl RecentRequests {
     /// An empty store of an edge that starts at `now`.
-    #[must_use]
     pub fn new(limits: RecentLimits, now: WallMs) -> Self {
         let ring = |class: RecentClass| {
             let (share, factor) = class.limits();
@@ -158,13 +157,11 @@ impl RecentRequests {
     }
 
     /// Whether records are kept.
-    #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
     /// Counts a request of `class`. Returns its weight if it is to be recorded.
-    #[must_use]
     pub fn sample(&self, class: RecentClass, request: RequestId, now: Mono) -> Option<u32> {
         self.ring(class)?.sampler.sample(request.0, now)
     }
@@ -208,7 +205,6 @@ impl RecentRequests {
     }
 
     /// Answers a search by a node in `reader`'s region. It reads every record, so it belongs on a compute thread.
-    #[must_use]
     pub fn search(&self, query: &SearchQuery, reader: &RegionName) -> SearchReply {
         let mut reply = SearchReply { histogram: query.empty_histogram(), ..SearchReply::default() };
         let (entries, kept_from) = self.snapshot();
@@ -235,7 +231,6 @@ impl RecentRequests {
     }
 
     /// The part of the failure log that memory has. It reads every record, so it belongs on a compute thread.
-    #[must_use]
     pub fn coverage(&self) -> MemoryCoverage {
         let mut kept_from: Vec<(FailureClass, WallMs)> = Vec::new();
         for (logged, class) in [
@@ -251,7 +246,6 @@ impl RecentRequests {
     }
 
     /// Looks a request up for a node in `reader`'s region. It reads every record, so it belongs on a compute thread.
-    #[must_use]
     pub fn find(&self, query: &FindQuery, reader: &RegionName) -> FindReply {
         let (entries, _kept_from) = self.snapshot();
         let found = entries.iter().find(|entry| entry.id == query.request);

@@ -227,20 +227,17 @@ pub struct RecordSampler {
 
 impl RecordSampler {
     /// A sampler that has seen no load yet.
-    #[must_use]
     pub fn new(policy: RecordSampling) -> Self {
         Self { policy, limiter: policy.max_successes_per_s.map(AdaptiveSampler::new) }
     }
 
     /// Whether a call of this duration is always recorded.
-    #[must_use]
     pub fn is_slow(&self, total: Duration) -> bool {
         total >= self.policy.slow
     }
 
     /// The number of calls that this one's record stands for; `None` if it gets none. The choice depends on the random
     /// part of the request id.
-    #[must_use]
     pub fn weight(&self, request: RequestId, outcome: Outcome, total: Duration, now: Mono) -> Option<f64> {
         if outcome != Outcome::Complete || self.is_slow(total) {
             return Some(1.0);
@@ -264,7 +261,6 @@ pub struct CallRecorder {
 
 impl CallRecorder {
     /// Starts a recorder that writes to `sink` until `stop`, and then flushes its queue.
-    #[must_use]
     pub fn start(host: &Host, sink: RecordSink, dropped: Counter, stop: &StopToken) -> Self {
         if sink == RecordSink::Off {
             return Self { queue: None, dropped };
@@ -283,7 +279,6 @@ impl CallRecorder {
     }
 
     /// Whether recording is enabled.
-    #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.queue.is_some()
     }

@@ -8,7 +8,6 @@ const MIN_SECRET_RUN: usize = 16;
 const REDACTED: &str = "[redacted]";
 
 /// Redacts `text` and truncates it to `max_chars` characters.
-#[must_use]
 pub fn redact(text: &str, max_chars: usize) -> String {
     let mut out = String::new();
     let mut after_bearer = false;

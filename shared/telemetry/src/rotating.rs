@@ -77,25 +77,21 @@ impl RotatingLog {
     }
 
     /// The segments, oldest first.
-    #[must_use]
     pub const fn segments(&self) -> &VecDeque<Segment> {
         &self.segments
     }
 
     /// The size of all segments.
-    #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Whether the last [`Self::append`] left the newest segment whole. An earlier process may have torn a line.
-    #[must_use]
     pub const fn ends_with_whole_line(&self) -> bool {
         self.ends_with_whole_line
     }
 
     /// The start of a new segment. It is after that of every other, even if the clock has stepped back.
-    #[must_use]
     pub fn next_start(&self, now: WallMs) -> WallMs {
         self.segments.back().map_or(now, |newest| newest.start.plus(Duration::from_millis(1)).max(now))
     }

@@ -20,7 +20,6 @@ pub struct AdaptiveSampler {
 
 impl AdaptiveSampler {
     /// A sampler with a target of at least one event per second.
-    #[must_use]
     pub fn new(per_second: u32) -> Self {
         Self {
             per_second: per_second.max(1),

@@ -40,7 +40,6 @@ pub struct TraceContext {
 impl TraceContext {
     /// Parses a `traceparent` header (W3C Trace Context §3.2). Returns `None` if it is malformed, which starts a new
     /// trace.
-    #[must_use]
     pub fn parse(header: &str) -> Option<Self> {
         let mut parts = header.trim().splitn(5, '-');
         let version = parts.next()?;
@@ -62,20 +61,17 @@ impl TraceContext {
     }
 
     /// Starts a new trace. `random` supplies both ids.
-    #[must_use]
     pub fn root(random: (u128, u64), sampled: bool) -> Self {
         Self { trace: random.0.max(1), span: random.1.max(1), sampled }
     }
 
     /// Creates a child span.
-    #[must_use]
     pub fn child(self, random: u64) -> Self {
         Self { span: random.max(1), ..self }
     }
 
     /// The `n`th child span. Its id is derived from this span's id (splitmix64), so it is known before the work starts
     /// and need not be stored.
-    #[must_use]
     pub fn nth(self, n: u16) -> Self {
         let mixed = self.span.wrapping_add(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(u64::from(n) + 1));
         let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -153,7 +149,6 @@ pub struct Tracer {
 
 impl Tracer {
     /// Creates a tracer that exports through `transport` until `stop`. `url` names the collector in the log.
-    #[must_use]
     pub fn otlp(
         host: &Host,
         transport: SpanTransport,
@@ -170,26 +165,22 @@ impl Tracer {
     }
 
     /// Creates a tracer that delivers spans to the returned channel.
-    #[must_use]
     pub fn queue(metrics: TraceMetrics) -> (Self, mpsc::Receiver<FinishedSpan>) {
         let (queue, spans) = mpsc::channel(QUEUE_CAPACITY);
         (Self { queue: Some(queue), metrics }, spans)
     }
 
     /// Whether there is an exporter.
-    #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.queue.is_some()
     }
 
     /// Whether the spans of this trace are exported.
-    #[must_use]
     pub const fn is_exported(&self, context: TraceContext) -> bool {
         self.is_enabled() && context.sampled
     }
 
     /// Parses a `traceparent` header. Returns `None` unless the trace is sampled and there is an exporter.
-    #[must_use]
     pub fn sampled_context(&self, header: Option<&str>) -> Option<TraceContext> {
         let header = header.filter(|_header| self.is_enabled())?;
         TraceContext::parse(header).filter(|context| context.sampled)

@@ -12,7 +12,6 @@ use crate::values::{self, describe};
 const RESERVED_PARAMETERS: [&str; 3] = ["model", "file", "debug"];
 
 /// Returns the field and the message of each problem.
-#[must_use]
 pub fn check_mapping(model: &Model, mapping: &TensorMapping) -> Vec<(String, String)> {
     let schema = &model.schema;
     let mut problems = Vec::new();

@@ -52,14 +52,12 @@ enum CharClass {
 
 impl TokenEstimator {
     /// Estimates the tokens of a complete text.
-    #[must_use]
     pub fn estimate_text(text: &str) -> Tokens {
         Tokens(Self::milli_tokens(text.as_bytes(), false).div_ceil(1_000))
     }
 
     /// The estimate of a part of a text in thousandths of a token, so that parts add up without rounding. If it
     /// `has_escapes`, it is from the contents of a JSON string. It may start or end within a character.
-    #[must_use]
     pub fn milli_tokens(part: &[u8], has_escapes: bool) -> u64 {
         blocks::milli_tokens(part, has_escapes)
     }
@@ -80,7 +78,6 @@ impl TokenEstimator {
     }
 
     /// Tokens so far, rounded up.
-    #[must_use]
     pub const fn tokens(&self) -> Tokens {
         Tokens(self.milli_tokens.div_ceil(1_000))
     }

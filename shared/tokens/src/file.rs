@@ -72,25 +72,21 @@ impl FileTokenizer {
     }
 
     /// Returns the file's digest.
-    #[must_use]
     pub const fn digest(&self) -> ContentDigest {
         self.digest
     }
 
     /// Returns the number of special tokens added around a text.
-    #[must_use]
     pub const fn special_tokens(&self) -> Tokens {
         self.special_tokens
     }
 
     /// Returns the maximum number of tokens per input byte; at least 1.
-    #[must_use]
     pub const fn max_tokens_per_byte(&self) -> u64 {
         self.max_tokens_per_byte
     }
 
     /// Counts a text's tokens, in about a microsecond per byte at worst; `None` if the library fails.
-    #[must_use]
     pub fn count(&self, text: &str) -> Option<Tokens> {
         self.count_tokens(text, false)
     }

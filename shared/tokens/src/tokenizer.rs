@@ -38,13 +38,11 @@ impl Tokenizer {
     pub const BUILT_IN: [Self; 2] = [Self::Cl100kBase, Self::O200kBase];
 
     /// Returns the built-in tokenizer with this name.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::BUILT_IN.into_iter().find(|known| known.name() == Some(name))
     }
 
     /// Returns the name used in configuration, if the tokenizer is built in.
-    #[must_use]
     pub const fn name(&self) -> Option<&'static str> {
         match self {
             Self::Cl100kBase => Some("cl100k_base"),
@@ -54,7 +52,6 @@ impl Tokenizer {
     }
 
     /// Returns the tokenizer's id.
-    #[must_use]
     pub fn id(&self) -> TokenizerId {
         match self {
             Self::Cl100kBase => TokenizerId::Cl100kBase,
@@ -65,7 +62,6 @@ impl Tokenizer {
 
     /// Counts a text's tokens in about linear time. Only a file tokenizer can fail and return `None`. The first use of
     /// a built-in tokenizer in a process builds its vocabulary, which takes up to 50 ms and keeps 14 MB.
-    #[must_use]
     pub fn count(&self, text: &str) -> Option<Tokens> {
         let vocabulary = match self {
             Self::Cl100kBase => CL100K_BASE.as_ref()?,
@@ -77,7 +73,6 @@ impl Tokenizer {
 
     /// Returns the number of special tokens added around each text, such as the start and end markers of an embedding
     /// input.
-    #[must_use]
     pub fn special_tokens(&self) -> Tokens {
         match self {
             Self::Cl100kBase | Self::O200kBase => Tokens(0),
@@ -87,7 +82,6 @@ impl Tokenizer {
 
     /// Returns the maximum number of tokens per input byte. At least 1, and more if the tokenizer normalizes text
     /// first.
-    #[must_use]
     pub fn max_tokens_per_byte(&self) -> u64 {
         match self {
             Self::Cl100kBase | Self::O200kBase => 1,

@@ -56,13 +56,11 @@ impl EngineActivity {
     }
 
     /// Whether all of the server's engines are in sleep mode.
-    #[must_use]
     pub const fn is_asleep(&self) -> bool {
         self.reports_sleep && !self.is_sleep_refuted
     }
 
     /// For how long after `start` the server is known to have done no work.
-    #[must_use]
     pub fn idle_after(&self, start: Mono) -> Duration {
         self.idle.map_or(Duration::ZERO, |(first, last)| last.since(first.max(start)))
     }

@@ -34,13 +34,11 @@ pub struct AffinityId(pub u64);
 
 impl AffinityId {
     /// The id of a list of names.
-    #[must_use]
     pub fn of(names: &[&str]) -> Self {
         Self(names.iter().fold(0, |hash, name| chain_name(hash, name.as_bytes())))
     }
 
     /// The scope of the choice among a model's replicas.
-    #[must_use]
     pub fn replicas(model: &ModelName) -> Self {
         Self::of(&["replicas", model.as_str()])
     }
@@ -87,7 +85,6 @@ struct KeyUse {
 
 impl PrefixIndex {
     /// Finds the longest prefix of `chain` that each target of `scope` has received.
-    #[must_use]
     pub fn lookup(&self, scope: AffinityId, chain: &PromptChain, now: Mono) -> PrefixMatches {
         if chain.is_empty() {
             return PrefixMatches::default();
@@ -154,7 +151,6 @@ impl PrefixIndex {
     }
 
     /// The note that `chain` was sent to `target`.
-    #[must_use]
     pub fn note(scope: AffinityId, target: AffinityId, chain: &PromptChain) -> PrefixNote {
         let prefixes = chain.prefixes.iter().rev().take(PromptChain::MAX_PREFIXES).map(|prefix| prefix.hash);
         // Hash 0 stands for the empty prefix, whose uses are all calls of the scope.

@@ -69,7 +69,6 @@ enum BreakerState {
 
 impl CircuitBreaker {
     /// Creates a closed breaker that admits all calls.
-    #[must_use]
     pub fn new(options: BreakerOptions, now: Mono) -> Self {
         Self {
             latch_after: options.latch_after,
@@ -83,7 +82,6 @@ impl CircuitBreaker {
     }
 
     /// The fraction of calls that the instance may receive, from 0 to 1.
-    #[must_use]
     pub fn traffic_share(&self, now: Mono) -> f64 {
         match self.state {
             BreakerState::Closed { recovered_at } => {
@@ -95,7 +93,6 @@ impl CircuitBreaker {
     }
 
     /// The trip reason, if the breaker is open or half-open.
-    #[must_use]
     pub const fn tripped(&self) -> Option<TripReason> {
         match self.state {
             BreakerState::Open(trip) => Some(trip),
@@ -104,25 +101,21 @@ impl CircuitBreaker {
     }
 
     /// Whether the breaker is open although the instance serves, only slowly.
-    #[must_use]
     pub const fn is_open_for_slowness(&self) -> bool {
         matches!(self.tripped(), Some(TripReason::Slow | TripReason::Outlier))
     }
 
     /// Whether the breaker stays open until [`CircuitBreaker::reset`].
-    #[must_use]
     pub fn is_latched(&self) -> bool {
         self.state == BreakerState::Latched
     }
 
     /// The generation to record for a call that starts now.
-    #[must_use]
     pub const fn generation(&self) -> BreakerGeneration {
         BreakerGeneration(self.generation)
     }
 
     /// When the next probe is due.
-    #[must_use]
     pub const fn next_probe(&self) -> Mono {
         self.next_probe
     }
@@ -144,7 +137,6 @@ impl CircuitBreaker {
     }
 
     /// Whether a call has ended ambiguously since the last response.
-    #[must_use]
     pub const fn is_suspect(&self) -> bool {
         self.is_suspect
     }

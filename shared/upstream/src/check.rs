@@ -67,7 +67,6 @@ impl CheckTracker {
     }
 
     /// Whether the check can be relied on to notice the replica's recovery.
-    #[must_use]
     pub const fn is_down(&self) -> bool {
         self.is_down
     }

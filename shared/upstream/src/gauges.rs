@@ -25,7 +25,6 @@ enum Gauge {
 
 impl ServerLoad {
     /// Parses Prometheus text format. Of Triton's per-model samples, only those of `model` count.
-    #[must_use]
     pub fn from_prometheus(page: &str, model: &str) -> Self {
         // `SGLang` may repeat a count for every rank of a data-parallel group.
         let mut groups = std::collections::BTreeSet::new();
@@ -43,7 +42,6 @@ impl ServerLoad {
     }
 
     /// Parses the `endpoint-load-metrics` header in its `TEXT` or `JSON` format.
-    #[must_use]
     pub fn from_orca(header: &str) -> Self {
         let fields = header.split_once(' ').map_or("", |(_format, fields)| fields);
         let fields = fields.split([',', '{', '}']).filter_map(|field| field.rsplit_once(['=', ':']));

@@ -42,7 +42,6 @@ pub enum HealthSignal {
 
 impl HealthSignal {
     /// Whether the signal concerns the call's key rather than the instance.
-    #[must_use]
     pub const fn is_key_specific(self) -> bool {
         matches!(
             self,
@@ -74,7 +73,6 @@ pub enum Availability {
 
 impl Availability {
     /// Returns the better of the two. Waiting for a full instance is better than being rejected.
-    #[must_use]
     pub fn best(self, other: Self) -> Self {
         std::cmp::min_by_key(self, other, |offer| match *offer {
             Self::Free => (0, None),
@@ -95,7 +93,6 @@ pub struct InstanceTicket {
 
 impl InstanceTicket {
     /// Whether the call counts as a stream.
-    #[must_use]
     pub const fn is_stream(&self) -> bool {
         self.is_stream
     }
@@ -116,7 +113,6 @@ pub struct InstanceLimiter {
 
 impl InstanceLimiter {
     /// Creates a limiter with no calls in flight.
-    #[must_use]
     pub fn new(limits: &UpstreamLimits) -> Self {
         Self {
             concurrency: limits.concurrency,
@@ -130,7 +126,6 @@ impl InstanceLimiter {
     }
 
     /// Calls in flight.
-    #[must_use]
     pub const fn outstanding(&self) -> u32 {
         self.outstanding
     }
@@ -143,7 +138,6 @@ impl InstanceLimiter {
     }
 
     /// Returns the availability at `now` for a call of at most `tokens`.
-    #[must_use]
     pub fn availability(&self, tokens: u64, now: Mono) -> Availability {
         if self.concurrency.is_some_and(|max| self.outstanding >= max) {
             return Availability::Full { until: None };
@@ -157,13 +151,11 @@ impl InstanceLimiter {
     }
 
     /// The end of the cooldown after a rate limit response, if one is running.
-    #[must_use]
     pub fn rate_limited_until(&self, now: Mono) -> Option<Mono> {
         Some(self.rate_limited_until).filter(|until| now < *until)
     }
 
     /// When the configured rates admit a call of `tokens`, or `None` if they do now.
-    #[must_use]
     pub fn over_rate_until(&self, tokens: u64, now: Mono) -> Option<Mono> {
         self.rates.ready_at(tokens, now)
     }
@@ -177,7 +169,6 @@ impl InstanceLimiter {
     }
 
     /// Whether the limit on streams admits one more.
-    #[must_use]
     pub fn admits_stream(&self) -> bool {
         self.max_streams.is_none_or(|max| self.streams < max)
     }

@@ -171,7 +171,6 @@ pub struct KeyPool {
 
 impl KeyPool {
     /// Creates a pool in which every key is presumed healthy.
-    #[must_use]
     pub fn new(settings: &[KeySettings]) -> Self {
         Self { keys: settings.iter().map(|settings| PooledKey::new(settings, 0)).collect(), serial: 0 }
     }
@@ -191,7 +190,6 @@ impl KeyPool {
     }
 
     /// Returns the availability at `now` for a call that has failed with the keys in `tried`.
-    #[must_use]
     pub fn availability(&self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> KeyAvailability {
         let mut full = None;
         let mut blocked = None;
@@ -325,7 +323,6 @@ impl KeyPool {
     }
 
     /// When the configured rates of an unblocked key first admit the call; `None` if one does now, or there is none.
-    #[must_use]
     pub fn over_rate_until(&self, call: KeyRequest<'_>, now: Mono) -> Option<Mono> {
         let unblocked =
             self.keys.iter().filter(|key| !matches!(key.readiness(call, now), KeyReadiness::Blocked(_)));
@@ -346,7 +343,6 @@ impl KeyPool {
     }
 
     /// Returns the status of each key at `now`.
-    #[must_use]
     pub fn status(&self, now: Mono) -> Vec<KeyStatus> {
         self.keys.iter().map(|key| key.status(now)).collect()
     }
@@ -360,13 +356,11 @@ impl KeyPool {
 
 impl KeyTicket {
     /// The key's name.
-    #[must_use]
     pub const fn name(&self) -> &Name {
         &self.name
     }
 
     /// The call's model.
-    #[must_use]
     pub const fn model(&self) -> &ModelName {
         &self.model
     }

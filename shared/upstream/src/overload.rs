@@ -116,18 +116,15 @@ impl OverloadDetector {
     }
 
     /// Whether the newest call goes first, since its client is the most likely to wait for the response.
-    #[must_use]
     pub const fn is_overloaded(&self) -> bool {
         self.signs > 0
     }
 
     /// Whether the overload has lasted long enough to shed calls that may wait for `patience`.
-    #[must_use]
     pub fn outlasts(&self, patience: Duration) -> bool {
         self.has_lost_clients || PATIENCE_PER_SIGN.saturating_mul(self.signs) >= patience
     }
 
-    #[must_use]
     pub const fn is_shedding(&self) -> bool {
         self.signs >= SIGNS_TO_SHED
     }

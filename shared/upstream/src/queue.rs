@@ -157,7 +157,6 @@ pub struct Dequeued<T, S> {
 
 impl<T> WeightedFairQueue<T> {
     /// Creates an empty queue.
-    #[must_use]
     pub const fn new(limits: QueueLimits) -> Self {
         Self {
             limits,
@@ -176,13 +175,11 @@ impl<T> WeightedFairQueue<T> {
     }
 
     /// Whether no call is queued.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.depth(Priority::Interactive) + self.depth(Priority::Batch) == 0
     }
 
     /// The number of queued calls that were enqueued with `priority`.
-    #[must_use]
     pub const fn depth(&self, priority: Priority) -> usize {
         let [interactive, batch] = self.depths;
         match priority {

@@ -73,7 +73,6 @@ pub struct ProviderQuota {
 
 impl ProviderQuota {
     /// Parses the headers. `now` converts absolute reset times to durations.
-    #[must_use]
     pub fn read<'a>(header: impl Fn(&'static str) -> Option<&'a str>, now: WallMs) -> Self {
         let first =
             |names: &[QuotaHeaders]| names.iter().find_map(|names| parse_remainder(*names, &header, now));

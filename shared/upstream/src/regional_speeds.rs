@@ -36,13 +36,11 @@ impl RegionalSpeeds {
     }
 
     /// The speed of a replica at `site`. A site that has served nothing is assumed to be like the others.
-    #[must_use]
     pub fn at(&self, pool: PoolId, site: Site) -> Option<SpeedProfile> {
         self.by_site.get(&pool)?.get(&site).copied().or_else(|| self.mean(pool))
     }
 
     /// The mean over the pool's regions.
-    #[must_use]
     pub fn mean(&self, pool: PoolId) -> Option<SpeedProfile> {
         self.means.get(&pool).copied()
     }

@@ -72,31 +72,26 @@ pub struct ReplicaTicket {
 
 impl ReplicaTicket {
     /// The replica's index.
-    #[must_use]
     pub const fn replica(&self) -> usize {
         self.replica
     }
 
     /// The replica's id in the prefix index.
-    #[must_use]
     pub const fn id(&self) -> AffinityId {
         self.id
     }
 
     /// Whether the replica's calls usually end within `time`, and this one has less prefill in the backlog.
-    #[must_use]
     pub fn is_shorter_than(&self, time: Duration) -> bool {
         self.usual_duration.is_some_and(|usual| usual.max(self.prefill) < time)
     }
 
     /// Whether the balancer has been told how the call ended.
-    #[must_use]
     pub const fn is_learned(&self) -> bool {
         self.is_learned
     }
 
     /// The circuit breaker generation in which the call started.
-    #[must_use]
     pub const fn generation(&self) -> BreakerGeneration {
         self.generation
     }
@@ -152,7 +147,6 @@ struct ReplicaState {
 impl ReplicaBalancer {
     /// Creates a balancer with no replicas. Their speeds are learned unless one is `configured`. A call with a session id
     /// accepts `stickiness` of extra wait for its replica.
-    #[must_use]
     pub fn new(configured: Option<ModelSpeed>, stickiness: Duration) -> Self {
         Self {
             configured,
@@ -318,7 +312,6 @@ impl ReplicaBalancer {
     }
 
     /// Whether more than one replica is in service.
-    #[must_use]
     pub fn has_alternative(&self, now: Mono) -> bool {
         self.members.iter().filter(|member| member.is_in_service(now)).nth(1).is_some()
     }
@@ -354,7 +347,6 @@ impl ReplicaBalancer {
 
     /// Returns the load of the replicas that are in service. Standby replicas count only if no other is, so that they do
     /// not attract calls from other regions.
-    #[must_use]
     pub fn occupancy(&self, now: Mono) -> Occupancy {
         let in_service = || self.members.iter().filter(|member| member.is_in_service(now));
         let only_standby = in_service().all(|member| member.is_standby);

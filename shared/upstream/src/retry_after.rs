@@ -5,7 +5,6 @@ use std::time::Duration;
 use base::WallMs;
 
 /// Parses a `Retry-After` header: seconds, or a date (RFC 9110 §10.2.3) relative to `now`.
-#[must_use]
 pub fn retry_after(value: &str, now: WallMs) -> Option<Duration> {
     let value = value.trim();
     if let Ok(seconds) = value.parse::<u64>() {

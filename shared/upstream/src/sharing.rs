@@ -95,7 +95,6 @@ pub struct LimitSharing {
 }
 
 impl LimitSharing {
-    #[must_use]
     pub fn new(me: Member) -> Self {
         Self {
             members: Members::new(me),
@@ -172,26 +171,22 @@ impl LimitSharing {
     }
 
     /// `None` if no other node shares the limit, or this one has not used it lately.
-    #[must_use]
     pub fn status(&self, id: &LimitId, now: Mono) -> Option<LimitStatus> {
         self.shares.get(id)?.status(now)
     }
 
     /// Whether a limit that this node has used lately depends on other nodes.
-    #[must_use]
     pub fn has_shares(&self) -> bool {
         self.shares.values().take(SWEEP_BATCH).any(|share| share.coordinator.is_some())
             || self.shares.len() > SWEEP_BATCH
     }
 
     /// Whether this node has ever had a lease. Until then [`Self::check`] refuses nothing, and there is no [`Self::status`].
-    #[must_use]
     pub const fn has_leased(&self) -> bool {
         self.serial > 0
     }
 
     /// The number of listed nodes that this one has lost.
-    #[must_use]
     pub fn unreachable(&self) -> usize {
         self.members.missing().count()
     }

@@ -95,7 +95,6 @@ struct UnansweredCall {
 
 impl WaitOutcome {
     /// The outcome of an attempt that ended with this error, or with none.
-    #[must_use]
     pub const fn of(error: Option<Code>) -> Self {
         match error {
             None => Self::Answered,
@@ -107,7 +106,6 @@ impl WaitOutcome {
 
 impl SilenceTicket {
     /// Of a trial: when it should move to another upstream, if this one is still suspect.
-    #[must_use]
     pub const fn trial_deadline(&self) -> Option<Mono> {
         self.trial_deadline
     }
@@ -115,7 +113,6 @@ impl SilenceTicket {
 
 impl SilenceDetector {
     /// The advice for a new call of `tenant`.
-    #[must_use]
     pub fn suspicion(&self, tenant: &TenantName, now: Mono) -> Suspicion {
         let Some(since) = self.suspect_since(Some(tenant), now) else { return Suspicion::None };
         let pause = (now.since(since) / 2).clamp(MIN_SILENCE, MAX_TRIAL_PAUSE);
@@ -124,14 +121,12 @@ impl SilenceDetector {
     }
 
     /// The length of a suspect silence, for operators. It is no longer reported once calls have stopped testing it.
-    #[must_use]
     pub fn silence(&self, now: Mono) -> Option<Duration> {
         let since = self.suspect_since(None, now)?;
         (now < self.last_sent + IDLE_TRIAL_PAUSE * 2).then(|| now.since(since))
     }
 
     /// Whether any call has waited unusually long, which is enough reason for a probe.
-    #[must_use]
     pub fn has_overdue_call(&self, now: Mono) -> bool {
         self.unanswered.iter().any(|call| now >= call.began + MIN_SILENCE && self.is_late(call, now))
     }

@@ -24,19 +24,16 @@ pub struct SlowModelBreaker {
 
 impl SlowModelBreaker {
     /// Creates a closed breaker for which first content after `limit` is late.
-    #[must_use]
     pub fn new(limit: Duration) -> Self {
         Self { limit, window: OutcomeWindow::new(limit), opened: None, next_probe: Mono::ZERO, rounds: 0 }
     }
 
     /// The time after which first content is late.
-    #[must_use]
     pub const fn limit(&self) -> Duration {
         self.limit
     }
 
     /// Whether calls should prefer other models.
-    #[must_use]
     pub fn is_open(&self, now: Mono) -> bool {
         self.opened.is_some() && now < self.next_probe
     }

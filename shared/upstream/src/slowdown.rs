@@ -47,7 +47,6 @@ impl SlowdownDetector {
     }
 
     /// The time of the last answer, if the replica is slow.
-    #[must_use]
     pub fn verdict(&self, now: Mono) -> Option<Duration> {
         (self.streak >= MIN_STREAK && now < self.last_at + VERDICT_TTL).then_some(self.last_took)
     }

@@ -28,7 +28,6 @@ pub struct ModelSpeed {
 
 impl ModelSpeed {
     /// Derives the parameters from a measurement. Without one, calls take no time and slots are unlimited.
-    #[must_use]
     pub fn from_measured(measured: Option<SpeedProfile>) -> Self {
         let unknown =
             Self { prefill_us: 0, token_ns: 0, square_ps: 0, decode_us: 0, slots: u32::MAX, call_ms: 0 };
@@ -46,7 +45,6 @@ impl ModelSpeed {
     }
 
     /// A replica's peak throughput in weighted tokens per second, bounded by serial prefill and by its slots.
-    #[must_use]
     pub fn peak(measured: SpeedProfile) -> u32 {
         let speed = Self::from_measured(Some(measured));
         let input = u64::from(measured.input_tokens);
@@ -59,7 +57,6 @@ impl ModelSpeed {
 
     /// Estimates the time to first token from the total time of a non-streaming response. Returns zero if speed or
     /// usage is unknown.
-    #[must_use]
     pub fn estimate_first_token(&self, total: Duration, usage: Option<&Usage>) -> Duration {
         let Some(usage) = usage.filter(|_| self.prefill_us > 0) else { return Duration::ZERO };
         let prefill = self.prefill(usage.input, Tokens(0));
@@ -81,7 +78,6 @@ impl ModelSpeed {
 
     /// The prefill time of `input`, of which the first `cached` tokens are cached. Saturates.
     #[inline]
-    #[must_use]
     pub fn prefill(&self, input: Tokens, cached: Tokens) -> Duration {
         let nanos = |Tokens(count)| {
             let square = count.saturating_mul(count).saturating_mul(self.square_ps.into()) / 1_000;
@@ -93,7 +89,6 @@ impl ModelSpeed {
 
     /// The expected wait for a slot when `replicas` replicas already have `calls` calls.
     #[inline]
-    #[must_use]
     pub fn slot_wait(&self, calls: u32, replicas: u32) -> Duration {
         let slots = (u64::from(self.slots) * u64::from(replicas)).max(1);
         let ahead = (u64::from(calls) + 1).saturating_sub(slots);

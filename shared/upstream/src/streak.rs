@@ -38,7 +38,6 @@ impl<const LIMIT: u32> FailureStreak<LIMIT> {
     }
 
     /// Whether the calls of `tenant` should prefer other models.
-    #[must_use]
     pub fn is_avoided_by(&self, tenant: &TenantName, now: Mono) -> bool {
         now < self.avoided_until && self.sole_tenant.as_ref().is_none_or(|sole| sole == tenant)
     }

@@ -59,13 +59,11 @@ impl TenantFailureFilter {
     }
 
     /// Whether one tenant other than `tenant` had all recent failures at `target`.
-    #[must_use]
     pub fn failed_only_for_another(&self, target: usize, tenant: &TenantName) -> bool {
         self.sole_witness.get(&target).is_some_and(|sole| sole.as_ref().is_some_and(|sole| sole != tenant))
     }
 
     /// Whether a tenant other than `tenant` was served recently.
-    #[must_use]
     pub fn serves_others(&self, tenant: &TenantName, now: Mono) -> bool {
         self.served.iter().flatten().any(|(other, at)| other != tenant && now < *at + RECENT_WINDOW)
     }

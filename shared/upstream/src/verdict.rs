@@ -43,7 +43,6 @@ pub enum UpstreamFault {
 
 /// Classifies an HTTP status, refined by the `meaning` of the error body. Returns `None` for success. A success whose
 /// body contains an error is classified by `meaning`, or as 500. `wait` is the upstream's `Retry-After`.
-#[must_use]
 pub fn classify_status(
     status: u16,
     meaning: Option<ErrorMeaning>,
@@ -108,7 +107,6 @@ const fn meaning_of_status(status: u16) -> ErrorMeaning {
 }
 
 /// Classifies a failure without an HTTP status.
-#[must_use]
 pub const fn classify_fault(fault: UpstreamFault) -> FailureVerdict {
     let (code, health) = match fault {
         UpstreamFault::Connect | UpstreamFault::Closed => (Code::UpstreamUnreachable, HealthSignal::Failed),

@@ -51,7 +51,6 @@ pub enum TripReason {
 
 impl TripReason {
     /// A description for operators.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Consecutive => "three failures in a row",
@@ -96,7 +95,6 @@ impl OutcomeWindow {
     pub const SPAN: Duration = Duration::from_nanos(BUCKET_NS * BUCKETS as u64);
 
     /// Creates an empty window in which a first byte after `limit` counts as late.
-    #[must_use]
     pub fn new(limit: Duration) -> Self {
         Self { limit, buckets: Default::default(), errors: [None; 3], consecutive_failures: 0 }
     }
@@ -130,19 +128,16 @@ impl OutcomeWindow {
     }
 
     /// Whether a first byte `after` this time is late.
-    #[must_use]
     pub fn is_late(&self, after: Duration) -> bool {
         after > self.limit
     }
 
     /// Failures since the last success.
-    #[must_use]
     pub const fn consecutive_failures(&self) -> u32 {
         self.consecutive_failures
     }
 
     /// The counts of the last `span`, at half-second resolution.
-    #[must_use]
     pub fn counts(&self, span: Duration, now: Mono) -> OutcomeCounts {
         let recent = self
             .buckets
@@ -158,7 +153,6 @@ impl OutcomeWindow {
 
     /// Whether the 99th percentile of time to first byte exceeds the limit. Requires three late calls, since one may
     /// just be a long prompt.
-    #[must_use]
     pub fn is_slow(&self, now: Mono) -> bool {
         let counts = self.counts(Self::SPAN, now);
         counts.late >= 3 && counts.late * 100 > counts.calls - counts.failures

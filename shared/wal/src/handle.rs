@@ -113,19 +113,16 @@ impl Wal {
     }
 
     /// A handle for reading records back.
-    #[must_use]
     pub fn reader(&self) -> WalReader {
         self.reader.clone()
     }
 
     /// The error that permanently failed the log, if any.
-    #[must_use]
     pub fn failed(&self) -> Option<WalError> {
         self.shared.failed.lock().clone()
     }
 
     /// The batch size in bytes, including headers, up to which an append never needs an oversized segment.
-    #[must_use]
     pub const fn max_append(&self) -> usize {
         self.max_append
     }

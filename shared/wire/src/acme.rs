@@ -21,7 +21,6 @@ pub struct AcmeSubscription {
 
 impl AcmeSubscription {
     /// Whether the edge answers challenges at `location`.
-    #[must_use]
     pub fn answers(&self, location: &ChallengeLocation) -> bool {
         match location {
             ChallengeLocation::Dns(name) => self

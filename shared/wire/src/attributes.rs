@@ -24,7 +24,6 @@ pub struct Attributes {
 impl Attributes {
     /// The attributes of a caller with the policies of its tenant, app and key, in that order. A later value overrides an
     /// earlier one. Where the labels do not fit, the names that come first stay, so a key cannot displace its tenant's.
-    #[must_use]
     pub fn of_caller(policies: [Option<&CallerPolicy>; 3]) -> Self {
         let all = || policies.into_iter().flatten();
         let mut labels = BTreeMap::new();
@@ -44,7 +43,6 @@ impl Attributes {
     }
 
     /// The labels' values by name.
-    #[must_use]
     pub fn label_map(&self) -> BTreeMap<String, String> {
         let pairs = self.labels.iter().filter_map(|label| label.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
@@ -57,7 +55,6 @@ pub struct TextSet(Option<Arc<str>>);
 
 impl TextSet {
     /// Leaves out the items that are empty or have a line break.
-    #[must_use]
     pub fn new(mut items: Vec<&str>) -> Self {
         items.retain(|item| !item.is_empty() && !item.contains('\n'));
         items.sort_unstable();
@@ -66,13 +63,11 @@ impl TextSet {
     }
 
     /// The inverse of [`TextSet::as_str`].
-    #[must_use]
     pub fn from_lines(lines: &str) -> Self {
         Self::new(lines.split_terminator('\n').collect())
     }
 
     /// The items, joined by line breaks.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_deref().unwrap_or_default()
     }
@@ -81,12 +76,10 @@ impl TextSet {
         self.as_str().split_terminator('\n')
     }
 
-    #[must_use]
     pub fn to_vec(&self) -> Vec<String> {
         self.iter().map(str::to_owned).collect()
     }
 
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_none()
     }

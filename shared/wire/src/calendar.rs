@@ -35,7 +35,6 @@ impl BudgetTimeZone {
     }
 
     /// The local time at an instant. Both are in milliseconds since 1970.
-    #[must_use]
     pub fn local(&self, at: u64) -> u64 {
         let next = self.offsets.partition_point(|(from, _)| from.as_millis() <= at);
         let offset = self.offsets.get(next.saturating_sub(1)).map_or(0, |(_from, offset)| *offset);
@@ -49,7 +48,6 @@ fn millis(offset: i32) -> i64 {
 
 impl Window {
     /// The window that contains `at`.
-    #[must_use]
     pub fn at(self, at: WallMs, zone: &BudgetTimeZone) -> WindowId {
         let ms = at.as_millis();
         match self {
@@ -67,7 +65,6 @@ impl Window {
     }
 
     /// The first instant after `window`; `None` if it never ends.
-    #[must_use]
     pub fn end(self, window: WindowId, zone: &BudgetTimeZone) -> Option<WallMs> {
         let start = window.0;
         let end = match self {

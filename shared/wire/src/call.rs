@@ -221,31 +221,26 @@ pub enum SessionOwner {
 
 impl CallHead {
     /// Set if the call is for an MCP server.
-    #[must_use]
     pub fn mcp(&self) -> Option<&McpCall> {
         if let CallPurpose::Mcp(call) = &self.purpose { Some(call) } else { None }
     }
 
     /// Set if the call is on a passthrough route.
-    #[must_use]
     pub fn passthrough(&self) -> Option<&RequestLine> {
         if let CallPurpose::Passthrough(line) = &self.purpose { Some(&line) } else { None }
     }
 
     /// The path of a call of the operation `extension`, if it is an allowed one.
-    #[must_use]
     pub fn extension(&self) -> Option<ExtensionPath> {
         if let CallPurpose::Extension(path) = &self.purpose { ExtensionPath::find(&path) } else { None }
     }
 
     /// Whether the server answers with its tokenizer alone.
-    #[must_use]
     pub fn only_tokenizes(&self) -> bool {
         self.extension().is_some_and(ExtensionPath::is_tokenizer)
     }
 
     /// Whether the call may be sent again after an upstream may have received it.
-    #[must_use]
     pub fn is_repeatable(&self) -> bool {
         self.mcp().is_none_or(|call| call.kind != McpCallKind::ToolCall)
             && self.passthrough().is_none_or(|line| line.method == "GET")
@@ -253,13 +248,11 @@ impl CallHead {
 
     /// Whether the call counts against a replica's limits. An idle event stream must not take the slot of a tool call,
     /// and the answer that a running tool waits for must not queue behind that tool.
-    #[must_use]
     pub fn takes_slot(&self) -> bool {
         self.mcp().is_none_or(|call| matches!(call.kind, McpCallKind::ToolCall | McpCallKind::Read))
     }
 
     /// Whether the response starts as soon as the input is processed, rather than after all output is generated.
-    #[must_use]
     pub const fn responds_early(&self) -> bool {
         self.stream
             || matches!(
@@ -321,7 +314,6 @@ pub struct CallTail {
 
 impl CallTail {
     /// The tail of a call for which no usage was reported.
-    #[must_use]
     pub const fn without_usage(
         outcome: Outcome,
         code: Option<Code>,

@@ -201,7 +201,6 @@ pub struct Provider {
 
 impl Provider {
     /// Whether the provider has a key of this name.
-    #[must_use]
     pub fn has_key(&self, name: &Name) -> bool {
         let named = self.keys.iter().any(|key| key.name == *name);
         named || (self.keys.is_empty() && name.as_str() == DEFAULT_KEY)
@@ -325,7 +324,6 @@ pub struct Model {
 
 impl Model {
     /// The model's name at its upstreams.
-    #[must_use]
     pub fn upstream_name(&self) -> &str {
         self.upstream_model.as_deref().unwrap_or_else(|| self.name.as_str())
     }

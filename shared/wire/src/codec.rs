@@ -321,7 +321,6 @@ impl<'de, T: DeserializeOwned> BorrowDecode<'de, usize> for Limited<T> {
 }
 
 /// Whether `T` may grow beyond level 1 as the root of a payload: no level 1 encoding of it begins with `0xFF`.
-#[must_use]
 pub fn can_carry_level<T: DeserializeOwned>() -> bool {
     let probed = decode_body::<T>(&[LEVEL_PREFIX], FIRST_LEVEL, MAX_DECODED);
     !matches!(probed, Ok(_) | Err(DecodeError::UnexpectedEnd { .. }))

@@ -59,7 +59,6 @@ impl fmt::Debug for KeySecret {
 
 impl CredentialSet {
     /// The newer of two sets. Secrets that it lacks are taken from the other set, if that has the same version of them.
-    #[must_use]
     pub fn merge(&self, other: &Self) -> Self {
         let (newer, older) = if other.stamp > self.stamp { (other, self) } else { (self, other) };
         let mut merged = newer.clone();
@@ -80,7 +79,6 @@ impl CredentialSet {
     }
 
     /// The credentials of an upstream, if they were issued for this URL and scheme.
-    #[must_use]
     pub fn get(&self, id: &UpstreamId, url: &str, auth: &Auth) -> Option<&UpstreamCredentials> {
         self.upstreams.get(id).filter(|issued| issued.url == url && issued.auth == *auth)
     }
@@ -88,7 +86,6 @@ impl CredentialSet {
 
 impl UpstreamCredentials {
     /// The secret of a key.
-    #[must_use]
     pub fn secret(&self, key: &str) -> Option<&str> {
         self.keys.get(key)?.secret.as_deref()
     }

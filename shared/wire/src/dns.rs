@@ -21,7 +21,6 @@ pub struct Announcement {
 
 impl Announcement {
     /// Announces the last address of each family, and no service.
-    #[must_use]
     pub fn at(addresses: &[IpAddr]) -> Self {
         let mut announcement = Self::default();
         for address in addresses {

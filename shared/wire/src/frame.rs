@@ -64,7 +64,6 @@ impl FrameKind {
     pub const STORE_REPORT: Self = Self(0x0032);
 
     /// Whether this build knows the kind.
-    #[must_use]
     pub const fn is_known(self) -> bool {
         matches!(
             self,
@@ -93,13 +92,11 @@ impl FrameKind {
     }
 
     /// Whether a receiver that does not know this kind must close the session.
-    #[must_use]
     pub const fn must_understand(self) -> bool {
         self.0 & MUST_UNDERSTAND != 0
     }
 
     /// Largest payload of a frame of this kind, in bytes.
-    #[must_use]
     pub const fn limit(self) -> usize {
         match self {
             Self::DATA | Self::BLOCK | Self::COMPRESSED => MAX_DATA,
@@ -139,7 +136,6 @@ impl FrameHeader {
     }
 
     /// The header's bytes. A payload never exceeds [`MAX_MESSAGE`], so that its length fits.
-    #[must_use]
     pub fn bytes(self) -> [u8; HEADER_LEN] {
         let [k0, k1] = self.kind.0.to_be_bytes();
         let [l0, l1, l2, l3] = u32::try_from(self.len).unwrap_or(u32::MAX).to_be_bytes();

@@ -24,7 +24,6 @@ pub struct HealthReport {
 
 impl HealthReport {
     /// A report without an announcement.
-    #[must_use]
     pub const fn new(ready: bool, load_per_mille: u16) -> Self {
         Self { ready, load_per_mille, announcement: None }
     }

@@ -138,7 +138,6 @@ pub enum IdempotencyFallback {
 
 impl IdempotencyFallback {
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Refuse => "refuse",

@@ -38,7 +38,6 @@ pub struct Revocation {
 
 impl Revocation {
     /// Whether this revokes a certificate that was first issued at `issued`. A renewal keeps that time.
-    #[must_use]
     pub fn covers(&self, role: Role, node: &Name, issued: WallMs) -> bool {
         self.role == role && self.node == *node && self.readmitted.is_none_or(|from| issued < from)
     }
@@ -152,13 +151,11 @@ impl fmt::Debug for MemberGrant {
 }
 
 /// The name in a machine's certificate for `role`; `None` if it would be too long.
-#[must_use]
 pub fn node_of_machine(machine: &Name, role: Role) -> Option<Name> {
     format!("{machine}-{}", role.as_str()).parse().ok()
 }
 
 /// The inverse of [`node_of_machine`].
-#[must_use]
 pub fn machine_of_node(node: &Name, role: Role) -> Option<Name> {
     node.as_str().strip_suffix(role.as_str())?.strip_suffix('-')?.parse().ok()
 }

@@ -15,7 +15,6 @@ use crate::catalog::Operation;
 
 /// The maximum credit that one edge keeps of a budget between calls: a twentieth of the `remaining` amount, and nothing
 /// once that is below a twentieth of the `limit`.
-#[must_use]
 pub const fn standing_limit(limit: Amount, remaining: Amount) -> Amount {
     if remaining.0 < limit.0 / 20 { Amount::ZERO } else { Amount(remaining.0 / 20) }
 }
@@ -253,25 +252,21 @@ pub struct ReceiptRouting {
 
 impl Receipt {
     /// Whether the cost is not exact, because the usage is an estimate or the model had no price.
-    #[must_use]
     pub fn has_estimated_cost(&self) -> bool {
         self.estimated || self.routing.unpriced
     }
 
     /// All tags of the request.
-    #[must_use]
     pub fn tags(&self) -> &crate::attributes::TextSet {
         if self.routing.all_tags.is_empty() { &self.routing.attributes.tags } else { &self.routing.all_tags }
     }
 
     /// The id of the paying tenant.
-    #[must_use]
     pub fn tenant_id(&self) -> base::TenantId {
         base::TenantId { name: self.tenant.clone(), generation: self.tenant_generation }
     }
 
     /// A receipt with no caller, no usage and the outcome `Lost`.
-    #[must_use]
     pub fn blank(kind: ReceiptKind, request: RequestId, at: WallMs, region: RegionName) -> Self {
         Self {
             request,
@@ -315,7 +310,6 @@ pub struct ReceiptBatch {
 
 impl ReceiptBatch {
     /// The position after the last receipt.
-    #[must_use]
     pub const fn end(&self) -> u64 {
         self.first.saturating_add(self.receipts.len() as u64)
     }

@@ -23,7 +23,6 @@ impl LimitScope {
     pub const ALL: [Self; 3] = [Self::Edge, Self::Region, Self::Mesh];
 
     /// The name in configuration.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Edge => "edge",
@@ -46,7 +45,6 @@ pub enum LimitKind {
 
 impl LimitKind {
     /// The period of a rate; `None` for a limit on calls in progress.
-    #[must_use]
     pub const fn period(self) -> Option<Duration> {
         match self {
             Self::Streams | Self::Concurrency => None,
@@ -56,7 +54,6 @@ impl LimitKind {
         }
     }
 
-    #[must_use]
     pub const fn counts_tokens(self) -> bool {
         matches!(self, Self::TokensPerMin | Self::TokensPerDay)
     }
@@ -76,14 +73,12 @@ impl Limits {
         all.into_iter().filter_map(|(kind, limit)| Some((kind, limit?)))
     }
 
-    #[must_use]
     pub fn is_unlimited(&self) -> bool {
         self.configured().next().is_none()
     }
 }
 
 impl crate::catalog::Replica {
-    #[must_use]
     pub fn limits(&self) -> Limits {
         Limits {
             concurrency: self.concurrency,
@@ -98,7 +93,6 @@ impl crate::catalog::Replica {
 }
 
 impl crate::catalog::ProviderKey {
-    #[must_use]
     pub fn limits(&self) -> Limits {
         Limits {
             concurrency: self.concurrency,

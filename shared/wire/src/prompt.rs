@@ -44,25 +44,21 @@ impl PromptChain {
     pub const MAX_PREFIXES: usize = 64;
 
     /// The chain of a call of which only the session is known.
-    #[must_use]
     pub fn of_session(session: Option<u64>) -> Self {
         Self { session, ..Self::default() }
     }
 
     /// Whether the call has no reason to prefer a target.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.prefixes.is_empty() && self.session.is_none()
     }
 
     /// Identifies the conversation over all its turns.
-    #[must_use]
     pub fn conversation(&self) -> Option<u64> {
         self.session.or(self.opening)
     }
 
     /// The value of [`CallHead::session`].
-    #[must_use]
     pub fn key(&self) -> Option<u64> {
         self.conversation().filter(|_| !self.is_empty())
     }
@@ -70,7 +66,6 @@ impl PromptChain {
 
 impl CallHead {
     /// The call's chain. Below level 3 only its conversation is forwarded, which then counts as a session.
-    #[must_use]
     pub fn prompt_chain(&self) -> Cow<'_, PromptChain> {
         if self.prompt.is_empty() {
             Cow::Owned(PromptChain::of_session(self.session))
@@ -90,7 +85,6 @@ pub struct PrefixNote {
 
 impl PrefixNote {
     /// Upper bound of the encoded size.
-    #[must_use]
     pub const fn max_bytes(&self) -> usize {
         8 + 9 * self.keys.len()
     }
@@ -98,7 +92,6 @@ impl PrefixNote {
 
 /// Extends a hash by a value, with the finalizer of `SplitMix64`. Nodes of all releases must agree on it.
 #[inline]
-#[must_use]
 pub const fn chain_hash(hash: u64, value: u64) -> u64 {
     let mixed = hash.wrapping_add(value.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -107,7 +100,6 @@ pub const fn chain_hash(hash: u64, value: u64) -> u64 {
 }
 
 /// Extends a hash by a name or an id.
-#[must_use]
 pub fn chain_name(hash: u64, name: &[u8]) -> u64 {
     let word = |bytes: &[u8]| bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
     name.chunks(8).map(word).fold(chain_hash(hash, name.len() as u64), chain_hash)

@@ -71,7 +71,6 @@ pub struct RecordsSummary {
 }
 
 /// A checksum of the set of keys that are not revoked. Key hashes are uniform, so their sum is enough.
-#[must_use]
 pub fn keys_digest(catalog: &Catalog) -> u64 {
     let valid = catalog.keys.values().filter(|key| !key.revoked);
     let prefixes = valid.filter_map(|key| key.hash.0.first_chunk().copied());

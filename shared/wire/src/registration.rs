@@ -52,13 +52,11 @@ pub struct RegistrationRefusal {
 
 impl RegistrationRefusal {
     /// Creates a refusal.
-    #[must_use]
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 
     /// The refusal of a token that no model has.
-    #[must_use]
     pub fn unknown_token() -> Self {
         let message = "The registration token is unknown or revoked. Issue one with `portolan models replica-tokens create`.";
         Self::new(Code::InvalidKey, message)

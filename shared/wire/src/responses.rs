@@ -65,13 +65,11 @@ pub struct BackgroundRunner {
 
 impl StoreRecord {
     /// The id of its tenant.
-    #[must_use]
     pub fn tenant_id(&self) -> TenantId {
         self.owner.as_ref().map_or_else(|| self.tenant.clone().into(), |owner| owner.tenant.clone())
     }
 
     /// Whether `caller` may use it.
-    #[must_use]
     pub fn belongs_to(&self, caller: &ObjectOwner) -> bool {
         self.owner.as_ref().map_or_else(|| self.tenant_id() == caller.tenant, |owner| owner == caller)
     }

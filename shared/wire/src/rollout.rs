@@ -21,7 +21,6 @@ pub enum Arm {
 
 impl Arm {
     /// The name in records, metrics and usage.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Baseline => "baseline",

@@ -57,7 +57,6 @@ impl LatencyHistogram {
     pub const BUCKETS: u8 = 97;
 
     /// The bucket that counts `time`.
-    #[must_use]
     pub fn bucket(time: Duration) -> u8 {
         let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let Some(doublings) = (us / FIRST_BOUND_US).checked_ilog2() else { return 0 };
@@ -80,7 +79,6 @@ impl LatencyHistogram {
     }
 
     /// The time below which a `share` of the counts lies, interpolated within its bucket; `None` without counts.
-    #[must_use]
     pub fn quantile_ms(&self, share: f64) -> Option<f64> {
         let mut rank = share * self.0.values().copied().map(f64::from).sum::<f64>();
         for (bucket, count) in self.0.iter().filter(|(_bucket, count)| **count > 0) {

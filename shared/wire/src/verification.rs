@@ -10,7 +10,6 @@ pub const CALLER_NAME: &str = "verify";
 
 impl CallHead {
     /// Whether verification made the call. Its failures say nothing about the health of a replica or key.
-    #[must_use]
     pub fn is_verification(&self) -> bool {
         self.key.as_str() == CALLER_NAME && self.tenant == TenantName::mesh()
     }
@@ -122,7 +121,6 @@ impl CheckKind {
     ];
 
     /// The name in configuration files and reports.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Price => "price",

@@ -58,19 +58,16 @@ impl Namespace {
     }
 
     /// Its name, as `ip netns` knows it.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// Its host's address.
-    #[must_use]
     pub const fn address(&self) -> Ipv4Addr {
         self.address
     }
 
     /// A command that runs `program` in it. The process that is started is `program` itself.
-    #[must_use]
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.name]).arg(program);

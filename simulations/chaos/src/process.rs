@@ -59,7 +59,6 @@ impl HostProcess {
     }
 
     /// Its number.
-    #[must_use]
     pub fn id(&self) -> u32 {
         self.child.id()
     }
@@ -92,7 +91,6 @@ impl HostProcess {
     }
 
     /// Files and sockets that it holds.
-    #[must_use]
     pub fn open_files(&self) -> usize {
         std::fs::read_dir(format!("/proc/{}/fd", self.child.id())).map_or(0, Iterator::count)
     }

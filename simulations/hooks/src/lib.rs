@@ -79,13 +79,11 @@ pub fn set_time(mono_ns: u64, wall_ns: u64) {
 }
 
 /// Nanoseconds that this thread's monotonic clock shows.
-#[must_use]
 pub fn mono_ns() -> u64 {
     STATE.with(|state| state.mono_ns.get())
 }
 
 /// Counts of this thread since [`enter`] or the last [`forget_draws`].
-#[must_use]
 pub fn draws() -> EntropyDraws {
     STATE.with(|state| EntropyDraws { hosted: state.draws.get(), stray: state.stray_draws.get() })
 }

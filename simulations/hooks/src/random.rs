@@ -12,13 +12,11 @@ pub struct Random(u64);
 
 impl Random {
     /// The stream of `seed`.
-    #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
     /// A stream of its own for `purpose`, so that drawing more for one purpose leaves the others as they were.
-    #[must_use]
     pub fn for_purpose(seed: u64, purpose: &str) -> Self {
         let mut state = mix(seed);
         for byte in purpose.bytes() {

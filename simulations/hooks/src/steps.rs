@@ -78,7 +78,6 @@ impl ClockOffset {
     }
 
     /// How far it is ahead, in milliseconds.
-    #[must_use]
     pub fn ahead_ms(&self) -> i64 {
         self.ahead.load(Ordering::Relaxed) / MILLI_NS
     }

@@ -70,7 +70,6 @@ enum DisconnectPoint {
 
 impl CallerSetup {
     /// The same for callers of `crowd`.
-    #[must_use]
     pub fn of(&self, crowd: &Crowd) -> Self {
         Self { load: crowd.load(&self.load), crowd: Some(Arc::new(crowd.clone())), ..self.clone() }
     }
@@ -78,7 +77,6 @@ impl CallerSetup {
 
 impl CallerActor {
     /// A caller on `host` who draws from `random`.
-    #[must_use]
     pub const fn new(host: Host, plan: CallerPlan, setup: CallerSetup, random: Random) -> Self {
         Self { host, plan, setup, random, repeated: None }
     }

@@ -34,7 +34,6 @@ pub struct ConcurrentOperators {
 
 impl ConcurrentOperators {
     /// Operators who ask `centrals`; routes lead to `model`.
-    #[must_use]
     pub fn new(
         operator: SimOperator,
         centrals: CentralMembers,
@@ -46,7 +45,6 @@ impl ConcurrentOperators {
     }
 
     /// The objects as they are before the first change, in the form that `apply` reads.
-    #[must_use]
     pub fn first(&self) -> String {
         let objects = SharedObject::ALL.map(|object| object.text(FIRST, &self.model));
         SharedObject::owner() + &objects.concat()

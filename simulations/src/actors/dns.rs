@@ -38,7 +38,6 @@ struct Targets {
 
 impl EdgeResolver {
     /// Names all of `edges`.
-    #[must_use]
     pub fn new(edges: Vec<NodeLocation>, distances: Vec<(String, String, u64)>, balance: Balance) -> Self {
         let targets = Arc::new(Lock::new(Targets { edges, ..Targets::default() }));
         Self { distances: Arc::new(distances), balance, targets }
@@ -75,7 +74,6 @@ impl EdgeResolver {
 
     /// The edges for a caller in `region`: the ready ones first, the nearest first; `turn` spreads callers over
     /// edges that are as near.
-    #[must_use]
     pub fn edges(&self, region: &str, turn: u64) -> Vec<String> {
         let targets = self.targets.lock();
         let rank =

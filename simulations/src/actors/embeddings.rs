@@ -26,7 +26,6 @@ const PATIENCE: Duration = Duration::from_secs(25);
 const INVALID_WORD: &str = "invalid";
 
 /// The configuration of the model `vectors`, at every server that is not a provider.
-#[must_use]
 pub fn embeddings_model(topology: &Topology, ground: &dyn Backend) -> String {
     let servers = topology.server.iter().filter(|server| !server.provider);
     let replicas: Vec<_> = servers

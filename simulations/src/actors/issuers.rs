@@ -35,14 +35,12 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A token of the tenant `strict` that outlasts the run. It needs [`callers_issuer`].
-#[must_use]
 pub fn callers_token() -> &'static str {
     static TOKEN: LazyLock<String> = LazyLock::new(|| sign(1, "callers", u32::MAX.into()));
     &TOKEN
 }
 
 /// The file with the issuer of [`callers_token`], whose key is inline.
-#[must_use]
 pub fn callers_issuer() -> String {
     let issuer = json!({
         "name": "callers", "url": "callers", "jwks": key_set(1), "algorithms": ["EdDSA"], "audiences": [AUDIENCE],
@@ -63,7 +61,6 @@ pub struct IssuerOperator {
 
 impl IssuerOperator {
     /// `keys` lends its admin client, its edges and its stop token.
-    #[must_use]
     pub fn new(keys: KeyOperator, address: String) -> Self {
         Self { keys, address, published: Arc::default() }
     }

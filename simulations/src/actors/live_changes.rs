@@ -32,7 +32,6 @@ pub struct LiveChangeOperator {
 
 impl LiveChangeOperator {
     /// Operators who ask `centrals`.
-    #[must_use]
     pub fn new(
         operator: SimOperator,
         centrals: CentralMembers,
@@ -52,7 +51,6 @@ impl LiveChangeOperator {
     }
 
     /// The key as it is before the first change, in the form that `apply` reads; the provider is there.
-    #[must_use]
     pub fn first(&self) -> String {
         self.text(&ObjectSettings::Key { only: None, limited: false })
     }

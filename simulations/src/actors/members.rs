@@ -28,14 +28,12 @@ pub struct CentralMembers {
 
 impl CentralMembers {
     /// Those that the mesh began with, numbered from 1; their successors are numbered on.
-    #[must_use]
     pub fn new(first: Vec<NodeLocation>) -> Self {
         let names = first.iter().map(|spot| spot.name.clone()).collect();
         Self { first: Arc::new(first), names: Arc::new(Lock::new(names)) }
     }
 
     /// All of them.
-    #[must_use]
     pub fn names(&self) -> Vec<String> {
         self.names.lock().clone()
     }
@@ -47,14 +45,12 @@ impl CentralMembers {
     }
 
     /// One after the other.
-    #[must_use]
     pub fn at(&self, turn: usize) -> String {
         let names = self.names.lock();
         names.get(turn % names.len().max(1)).cloned().unwrap_or_default()
     }
 
     /// One after the other, without the one called `lost`.
-    #[must_use]
     pub fn others(&self, lost: &str, turn: usize) -> String {
         let names = self.names.lock();
         let others: Vec<&String> = names.iter().filter(|name| *name != lost).collect();

@@ -108,7 +108,6 @@ enum UsageReporting {
 
 impl ModelServer {
     /// A server on the machine of `ground` that has its name, without a process. Its window is `context` tokens.
-    #[must_use]
     pub fn new(ground: &Arc<dyn Backend>, spec: ServerSpec, context: u64, recorder: HistoryRecorder) -> Self {
         let ground = Arc::clone(ground);
         Self(Arc::new(ModelServerInner {

@@ -71,7 +71,6 @@ impl MeshObserver {
 }
 
 /// A status as the history keeps it, asked and answered at these times.
-#[must_use]
 pub fn observation((at, answered): (base::Mono, base::Mono), status: &StatusResponse) -> StatusObservation {
     let edges = status.edges.iter().map(|edge| {
         let attached = edge.attached_to.as_ref().map(ToString::to_string);

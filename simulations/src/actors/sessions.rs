@@ -36,7 +36,6 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const MAX_EVENT_BYTES: usize = 1 << 16;
 
 /// The tenant `voice`, and its model at every server that is not a provider. A response costs one cent.
-#[must_use]
 pub fn session_objects(topology: &Topology, ground: &dyn Backend) -> String {
     let servers = topology.server.iter().filter(|server| !server.provider);
     let replicas: Vec<_> = servers

@@ -23,7 +23,6 @@ pub struct SimulatedBackend {
 
 impl SimulatedBackend {
     /// All machines that `world` has by now.
-    #[must_use]
     pub fn new(world: &World, mesh: &Deployment) -> Self {
         let named = |machine: Machine| (machine.name().to_owned(), machine);
         let machines = world.machines().into_iter().map(named).collect();

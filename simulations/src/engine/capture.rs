@@ -47,19 +47,16 @@ pub struct PacketCapture {
 
 impl PacketCapture {
     /// An empty one of at most `most` bytes.
-    #[must_use]
     pub fn new(most: usize) -> Self {
         Self { most, ..Self::default() }
     }
 
     /// How many packets found no room.
-    #[must_use]
     pub const fn left_out(&self) -> u64 {
         self.left_out
     }
 
     /// The file, with the names of addresses.
-    #[must_use]
     pub fn file(&self, names: &[(String, IpAddr)]) -> Vec<u8> {
         let mut file =
             block(SECTION, &[&0x1a2b_3c4d_u32.to_le_bytes()[..], &[1, 0, 0, 0], &[0xff; 8]].concat());

@@ -17,7 +17,6 @@ pub struct Leaks {
 
 impl Leaks {
     /// Whether nothing escaped.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.draws == 0 && self.tasks.is_empty() && self.panics.is_empty()
     }

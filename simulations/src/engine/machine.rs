@@ -115,25 +115,21 @@ impl Machine {
     }
 
     /// Its name, which resolves to its address.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
     /// Its address.
-    #[must_use]
     pub fn address(&self) -> IpAddr {
         self.0.address
     }
 
     /// Its address with `port`.
-    #[must_use]
     pub fn at(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.0.address, port)
     }
 
     /// Starts a process, after killing the one that runs, and gives its host.
-    #[must_use]
     pub fn start(&self) -> Host {
         self.crash();
         let generation = {
@@ -161,7 +157,6 @@ impl Machine {
     }
 
     /// The host of the process that runs.
-    #[must_use]
     pub fn host(&self) -> Option<Host> {
         self.0.state.lock().host.clone()
     }
@@ -237,7 +232,6 @@ impl Machine {
     }
 
     /// What its wall clock shows.
-    #[must_use]
     pub fn wall(&self) -> WallMs {
         self.0.clock.wall()
     }
@@ -248,20 +242,17 @@ impl Machine {
     }
 
     /// Bytes its disk holds.
-    #[must_use]
     pub fn disk_used(&self) -> u64 {
         self.0.disk.used()
     }
 
     /// Its disk as an operator with the machine stopped sees it.
-    #[must_use]
     pub fn disk(&self) -> Arc<dyn runtime::Disk> {
         let generation = self.0.state.lock().generation;
         Arc::new(ProcessDisk { disk: Arc::clone(&self.0.disk), machine: Arc::clone(&self.0), generation })
     }
 
     /// Tasks that live in its process.
-    #[must_use]
     pub fn tasks(&self) -> usize {
         self.0.state.lock().tasks.len()
     }

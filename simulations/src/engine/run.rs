@@ -40,7 +40,6 @@ pub struct EngineOptions {
 
 impl EngineOptions {
     /// The options of `seed`: ten simulated minutes at most, no log.
-    #[must_use]
     pub const fn seed(seed: u64) -> Self {
         Self { seed, limit: Duration::from_secs(600), log: None, capture: None }
     }

@@ -33,25 +33,21 @@ pub struct PacketTrace {
 
 impl PacketTrace {
     /// The hash of the whole history.
-    #[must_use]
     pub const fn hash(&self) -> u64 {
         self.hash
     }
 
     /// All packets, in the order they were sent.
-    #[must_use]
     pub fn packets(&self) -> &[TracedPacket] {
         &self.packets
     }
 
     /// Bytes sent.
-    #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// The first packet at which two histories differ, as each of them has it.
-    #[must_use]
     pub fn first_difference(
         &self,
         other: &Self,

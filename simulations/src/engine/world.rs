@@ -30,7 +30,6 @@ impl World {
     }
 
     /// Adds a machine, without a process.
-    #[must_use]
     pub fn machine(&self, name: &str) -> Machine {
         let mut machines = self.machines.lock();
         let number = u32::try_from(machines.len()).unwrap_or(u32::MAX);
@@ -42,7 +41,6 @@ impl World {
     }
 
     /// All machines, in the order they were added.
-    #[must_use]
     pub fn machines(&self) -> Vec<Machine> {
         self.machines.lock().clone()
     }
@@ -53,13 +51,11 @@ impl World {
     }
 
     /// Time since the run started.
-    #[must_use]
     pub fn now(&self) -> Mono {
         self.clock.now()
     }
 
     /// The clock that shows it.
-    #[must_use]
     pub fn clock(&self) -> Arc<dyn HostClock> {
         Arc::new(self.clock)
     }
@@ -70,7 +66,6 @@ impl World {
     }
 
     /// A stream of numbers of its own for `purpose`.
-    #[must_use]
     pub fn random(&self, purpose: &str) -> Random {
         Random::for_purpose(self.shared.seed, purpose)
     }
@@ -86,7 +81,6 @@ impl World {
     }
 
     /// The bytes that one machine has sent to another.
-    #[must_use]
     pub fn bytes_sent(&self, from: &Machine, to: &Machine) -> usize {
         self.shared.network.bytes_sent(from.address(), to.address())
     }
@@ -109,13 +103,11 @@ impl World {
     }
 
     /// Byte streams of which a process still holds an end.
-    #[must_use]
     pub fn streams(&self) -> usize {
         self.shared.network.streams()
     }
 
     /// What machines logged so far, at `info` or above.
-    #[must_use]
     pub fn log(&self) -> Vec<LogLine> {
         log::lines()
     }

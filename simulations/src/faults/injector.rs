@@ -84,7 +84,6 @@ struct ActiveFault {
 
 impl FaultInjector {
     /// A field without a fault. `disk` is what disks of nodes are like.
-    #[must_use]
     pub fn new(
         ground: &Arc<dyn Backend>,
         places: BTreeMap<String, MachineInfo>,
@@ -100,19 +99,16 @@ impl FaultInjector {
     }
 
     /// What lies under it.
-    #[must_use]
     pub fn ground(&self) -> &dyn Backend {
         &*self.0.ground
     }
 
     /// All machines by name.
-    #[must_use]
     pub fn places(&self) -> &BTreeMap<String, MachineInfo> {
         &self.0.places
     }
 
     /// The names of all machines of a kind, without those that are absent.
-    #[must_use]
     pub fn names(&self, kind: MachineKind) -> Vec<String> {
         let state = self.0.state.lock();
         let names = self.0.places.iter().filter(|(_, place)| place.kind == kind).map(|(name, _)| name);
@@ -125,7 +121,6 @@ impl FaultInjector {
     }
 
     /// Whether the machine is no part of the mesh yet.
-    #[must_use]
     pub fn is_absent(&self, name: &str) -> bool {
         self.0.state.lock().absent.contains(name)
     }
@@ -151,7 +146,6 @@ impl FaultInjector {
     }
 
     /// Whether a fault keeps the machine from running.
-    #[must_use]
     pub fn is_down(&self, name: &str) -> bool {
         let state = self.0.state.lock();
         state.absent.contains(name) || state.standing.values().any(|standing| standing.keeps_down(name))
@@ -224,7 +218,6 @@ impl FaultInjector {
     }
 
     /// Whether a fault that stands keeps the machine called `name` from being a part of the mesh.
-    #[must_use]
     pub fn is_out(&self, name: &str) -> bool {
         let state = self.0.state.lock();
         state.absent.contains(name) || state.standing.values().any(|standing| standing.takes_out(name))
@@ -409,7 +402,6 @@ impl FaultInjector {
     }
 
     /// The machines that `target` means now. Of several that it may mean, `pick` chooses.
-    #[must_use]
     pub fn resolve(&self, target: &FaultTarget, pick: u64) -> Vec<String> {
         let leader = || {
             let known = self.0.state.lock().leader.clone();

@@ -39,7 +39,6 @@ pub struct Adjustment {
 
 impl ObjectSettings {
     /// Whether both are of one object.
-    #[must_use]
     pub const fn is_of_same(&self, other: &Self) -> bool {
         matches!(
             (self, other),

@@ -67,19 +67,16 @@ pub struct ObservedPurge {
 
 impl AgentCall {
     /// The number of the call for which a server wrote the response.
-    #[must_use]
     pub fn origin(&self) -> Option<u64> {
         self.response.as_ref()?.text.strip_prefix("call-")?.split_once(' ')?.0.parse().ok()
     }
 
     /// The code of the error that it got.
-    #[must_use]
     pub fn error(&self) -> Option<&str> {
         self.response.as_ref()?.error.as_deref()
     }
 
     /// Whether its `Cache-Status` has `parameter`.
-    #[must_use]
     pub fn has_cache_status(&self, parameter: &str) -> bool {
         self.response
             .iter()
@@ -88,7 +85,6 @@ impl AgentCall {
     }
 
     /// Whether its prompt has [`BLOCKED_WORD`].
-    #[must_use]
     pub fn has_blocked_word(&self) -> bool {
         self.prompt.as_ref().is_some_and(|prompt| prompt.contains(BLOCKED_WORD))
     }

@@ -17,7 +17,6 @@ pub struct FleetHistory {
 
 impl FleetHistory {
     /// Whether `edge` lost its disk in a time that includes both ends.
-    #[must_use]
     pub fn lost_disk_between(&self, edge: &str, from: Mono, to: Mono) -> bool {
         self.lost_disks.iter().any(|(name, at)| name == edge && (from..=to).contains(at))
     }
@@ -25,7 +24,6 @@ impl FleetHistory {
 
 impl super::History {
     /// Whether an edge that was added during the run completed a call.
-    #[must_use]
     pub fn served_at_an_added_edge(&self) -> bool {
         let mut complete = self.calls.iter().filter(|call| call.outcome == super::CallOutcome::Complete);
         complete.any(|call| self.fleet.added.contains_key(&call.edge))

@@ -66,13 +66,11 @@ impl SharedObject {
     pub const ALL: [Self; 3] = [Self::Budget, Self::Key, Self::Route];
 
     /// Whose they are, in the form that `apply` reads.
-    #[must_use]
     pub fn owner() -> String {
         format!("tenants: [{{name: {OWNER}}}]\napps: [{{tenant: {OWNER}, name: {OWNER}}}]\n")
     }
 
     /// The object with `value`, in the same form; `model` is one that is served.
-    #[must_use]
     pub fn text(self, value: u64, model: &str) -> String {
         match self {
             Self::Budget => format!(
@@ -89,7 +87,6 @@ impl SharedObject {
     }
 
     /// What the configuration shows of each.
-    #[must_use]
     pub fn in_catalog(catalog: &CatalogResponse) -> BTreeMap<Self, u64> {
         let of = |object: Self| {
             let (list, number) = match object {
@@ -107,14 +104,12 @@ impl SharedObject {
     }
 
     /// What the books show of the budget.
-    #[must_use]
     pub fn in_ledger(ledger: &LedgerResponse) -> BTreeMap<Self, u64> {
         let row = ledger.rows.iter().find(|row| row.budget.as_str() == OWNER);
         row.map(|row| (Self::Budget, row.limit.0)).into_iter().collect()
     }
 
     /// What the list of epochs, the newest first, shows of each: the note of the last change of it.
-    #[must_use]
     pub fn in_epochs(epochs: &[EpochRow]) -> BTreeMap<Self, u64> {
         let mut values = BTreeMap::new();
         for (object, value) in epochs.iter().filter_map(|row| Self::of_note(&row.note)) {
@@ -124,7 +119,6 @@ impl SharedObject {
     }
 
     /// The note that a change carries.
-    #[must_use]
     pub fn note(self, value: u64) -> String {
         format!("{self:?} {value}")
     }

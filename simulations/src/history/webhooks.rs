@@ -20,7 +20,6 @@ pub struct ReceivedEvent {
 
 impl ReceivedEvent {
     /// The event's position in central's queue, with which its id ends.
-    #[must_use]
     pub fn number(&self) -> Option<u64> {
         self.id.rsplit('_').next()?.parse().ok()
     }

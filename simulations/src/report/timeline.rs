@@ -27,7 +27,6 @@ pub struct Timeline {
 
 impl Timeline {
     /// That of a run.
-    #[must_use]
     pub fn of(run: &ReportedRun<'_>) -> Self {
         let ms = |at: base::Mono| at.as_nanos() / 1_000_000;
         let history = &run.evidence.history;

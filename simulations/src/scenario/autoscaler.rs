@@ -36,7 +36,6 @@ impl Default for Autoscaler {
 
 impl Autoscaler {
     /// The faults for a chaos phase of `chaos`, numbered from `first`.
-    #[must_use]
     pub fn draw(
         &self,
         topology: &Topology,

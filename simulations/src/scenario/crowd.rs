@@ -115,13 +115,11 @@ const fn all() -> Probability {
 
 impl Crowd {
     /// The secret that its callers show.
-    #[must_use]
     pub fn secret(&self) -> String {
         format!("sk-of-the-crowd-{}-0123456789abcdef0123456789abcdef", self.tenant)
     }
 
     /// Its objects in the form that `apply` reads.
-    #[must_use]
     pub fn catalog(&self) -> String {
         let Self { tenant, weight, .. } = self;
         let [limits, app, key] = [self.limits, self.app_limits, self.key_limits].map(LimitsSpec::text);
@@ -137,7 +135,6 @@ impl Crowd {
     }
 
     /// What its callers do, where other callers do as `load` says.
-    #[must_use]
     pub fn load(&self, load: &LoadSpec) -> LoadSpec {
         LoadSpec {
             streamed: self.streamed,
@@ -153,7 +150,6 @@ impl Crowd {
     }
 
     /// Whether it has limits of its own.
-    #[must_use]
     pub fn is_limited(&self) -> bool {
         [self.limits, self.app_limits, self.key_limits].iter().any(|limits| *limits != LimitsSpec::default())
     }
@@ -161,14 +157,12 @@ impl Crowd {
 
 impl LimitsSpec {
     /// In the form that `apply` reads.
-    #[must_use]
     pub fn text(self) -> String {
         // Five numbers are always JSON, which YAML reads.
         serde_json::to_string(&self).unwrap_or_default()
     }
 
     /// Whether some rate limits calls, which no queue waits for.
-    #[must_use]
     pub const fn has_rate(&self) -> bool {
         self.requests_per_s.is_some() || self.requests_per_min.is_some() || self.tokens_per_min.is_some()
     }

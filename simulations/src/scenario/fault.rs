@@ -270,7 +270,6 @@ impl FaultSpec {
 
 impl Swarm {
     /// The faults that `random` has for a chaos phase of `chaos`, numbered from `first`.
-    #[must_use]
     pub fn draw(&self, first: usize, random: &mut Random, chaos: Duration) -> Vec<ScheduledFault> {
         let mut on: Vec<FaultClass> = self.classes.iter().copied().filter(|_| random.below(2) == 0).collect();
         if on.is_empty() {

@@ -124,7 +124,6 @@ const fn some_seconds() -> u64 {
 
 impl BudgetSpec {
     /// The budget that limits the calls a minute of `provider`'s account.
-    #[must_use]
     pub fn account(provider: &str, limit: u64) -> Self {
         Self {
             name: format!("{provider}.requests_per_min"),
@@ -141,7 +140,6 @@ impl BudgetSpec {
 
     /// No calls within so long cost more together than the limit: for ever, where it never begins anew. `None`: it begins anew
     /// at moments that callers do not see.
-    #[must_use]
     pub fn span(&self) -> Option<Duration> {
         match self.window.strip_prefix("rolling ") {
             Some(span) => {
@@ -153,7 +151,6 @@ impl BudgetSpec {
     }
 
     /// In the form that `apply` reads.
-    #[must_use]
     pub fn text(&self, horizon: &str) -> String {
         let Self { name, window, .. } = self;
         let of = match &self.of {
@@ -226,7 +223,6 @@ impl ThresholdSpec {
 
 impl AccountKey {
     /// What the provider knows it by.
-    #[must_use]
     pub fn credential(&self, provider: &str) -> String {
         format!("sk-{}-of-{provider}", self.name)
     }

@@ -51,19 +51,16 @@ const fn single() -> CountRange {
 
 impl Population {
     /// Regions that its tenants call from.
-    #[must_use]
     pub fn regions(&self, topology: &Topology) -> Vec<String> {
         if self.regions.is_empty() { topology.edges.keys().cloned().collect() } else { self.regions.clone() }
     }
 
     /// The tenant numbered `number` in `region`.
-    #[must_use]
     pub fn tenant(&self, region: &str, number: u64) -> PopulationTenant {
         PopulationTenant { name: format!("{}-{region}-{number}", self.name), region: region.to_owned() }
     }
 
     /// The tenants that exist at the start.
-    #[must_use]
     pub fn initial(&self, topology: &Topology) -> Vec<PopulationTenant> {
         let regions = self.regions(topology);
         let of_number = |number| regions.iter().map(move |region| self.tenant(region, number));
@@ -76,13 +73,11 @@ impl Population {
     }
 
     /// Time until a tenant's first call.
-    #[must_use]
     pub fn first(&self) -> DurationRange {
         self.first.unwrap_or(DurationRange { least: std::time::Duration::ZERO, most: self.pause.most })
     }
 
     /// The objects of `tenants` in the form that `apply` reads.
-    #[must_use]
     pub fn catalog(&self, tenants: &[PopulationTenant]) -> String {
         let each = |object: fn(&PopulationTenant) -> Value| tenants.iter().map(object).collect::<Value>();
         let limit = dollars(self.budget);
@@ -105,7 +100,6 @@ impl Population {
     }
 
     /// The behaviour of its callers, where other callers follow `load`. They never retry, so that no refusal is hidden.
-    #[must_use]
     pub fn load(&self, load: &LoadSpec) -> LoadSpec {
         LoadSpec { pause: self.pause, timeouts: None, retries: 0, idempotent: Probability(0), ..load.clone() }
     }
@@ -124,7 +118,6 @@ impl Population {
 
 impl PopulationTenant {
     /// The secret of its key.
-    #[must_use]
     pub fn secret(&self) -> String {
         format!("sk-of-{}-0123456789abcdef0123456789abcdef", self.name)
     }

@@ -39,13 +39,11 @@ enum NumberOrText {
 
 impl DurationRange {
     /// Always `time`.
-    #[must_use]
     pub const fn exactly(time: Duration) -> Self {
         Self { least: time, most: time }
     }
 
     /// Between two numbers of milliseconds.
-    #[must_use]
     pub const fn ms(least: u64, most: u64) -> Self {
         Self { least: Duration::from_millis(least), most: Duration::from_millis(most) }
     }
@@ -61,7 +59,6 @@ impl DurationRange {
 
 impl CountRange {
     /// Always `count`.
-    #[must_use]
     pub const fn exactly(count: u64) -> Self {
         Self { least: count, most: count }
     }

@@ -140,7 +140,6 @@ pub enum BudgetWindow {
 
 impl BudgetWindow {
     /// As configurations call it.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Total => "total",
@@ -209,7 +208,6 @@ pub struct ServerSpec {
 
 impl ServerSpec {
     /// Chat requests that it works on at once.
-    #[must_use]
     pub fn slots(&self) -> u16 {
         self.slots.map_or(if self.provider { PROVIDER_SLOTS } else { REPLICA_SLOTS }, NonZeroU16::get)
     }
@@ -310,7 +308,6 @@ pub struct LinkSpec {
 
 impl Topology {
     /// The central nodes.
-    #[must_use]
     pub fn centrals(&self) -> Vec<NodeLocation> {
         let spot =
             |region: &String| NodeLocation { name: format!("central-{region}"), region: region.clone() };
@@ -318,7 +315,6 @@ impl Topology {
     }
 
     /// The edges.
-    #[must_use]
     pub fn edge_spots(&self) -> Vec<NodeLocation> {
         let named = |region: &String, number: u64| match number {
             1 => format!("edge-{region}"),
@@ -332,7 +328,6 @@ impl Topology {
     }
 
     /// The models that some server serves, in order of name.
-    #[must_use]
     pub fn models(&self) -> Vec<String> {
         let mut models: Vec<String> = self.server.iter().flat_map(|server| server.serves.clone()).collect();
         models.sort();
@@ -341,14 +336,12 @@ impl Topology {
     }
 
     /// The prices and sizes of the models that are not [listed](Self::listed).
-    #[must_use]
     pub fn typed(&self) -> ModelSpec {
         self.model.unwrap_or_default()
     }
 
     /// The models that take their prices and sizes from the built-in catalogue: those that it knows, that only providers
     /// serve, and for which the file names no price.
-    #[must_use]
     pub fn listed(&self) -> BTreeMap<String, ListedModel> {
         if self.model.is_some() || self.call_price > 0 {
             return BTreeMap::new();
@@ -362,14 +355,12 @@ impl Topology {
     }
 
     /// Whether a server has a [listed](Self::listed) model.
-    #[must_use]
     pub fn has_listed(&self, server: &ServerSpec) -> bool {
         self.listed().keys().any(|model| server.serves.contains(model))
     }
 
     /// A server's context window: its own, or else that of `model` or of the catalogue, or else 32,768 tokens or twice
     /// the output cap, whichever is more.
-    #[must_use]
     pub fn context_of(&self, server: &ServerSpec) -> u64 {
         let typed = self.typed();
         let listed = self.listed();
@@ -379,7 +370,6 @@ impl Topology {
     }
 
     /// All budgets beside the strict tenant's own, limits of accounts with them.
-    #[must_use]
     pub fn levels(&self) -> Vec<BudgetSpec> {
         let limit = |server: &ServerSpec| Some(BudgetSpec::account(&server.name, server.requests_per_min?));
         self.level.iter().cloned().chain(self.server.iter().filter_map(limit)).collect()

@@ -24,7 +24,6 @@ pub struct TimeoutsSpec {
 
 impl TimeoutsSpec {
     /// The time after which an edge ends any call.
-    #[must_use]
     pub fn deadline(&self) -> Duration {
         let total_ms = self.total_ms.unwrap_or_else(|| wire::catalog::Timeouts::default().total_ms);
         Duration::from_millis(total_ms.into())

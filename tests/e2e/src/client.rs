@@ -24,13 +24,11 @@ pub struct TestClient {
 
 impl TestClient {
     /// A caller that trusts the authority in a PEM file and offers `alpn` (`h2`, `http/1.1`).
-    #[must_use]
     pub fn trusting(ca: &Path, alpn: &[&str]) -> Self {
         Self { tls: tls::client_config(&fs::read_to_string(ca).unwrap(), None, alpn), server: None }
     }
 
     /// An operator whose certificate, key and authority are in `credentials`, who asks the central node `node`.
-    #[must_use]
     pub fn operator(credentials: &Path, node: &str) -> Self {
         let [ca, certificate, key] = ["ca.pem", "node.pem", "node.key"]
             .map(|file| fs::read_to_string(credentials.join(file)).unwrap());
@@ -87,7 +85,6 @@ impl TestClient {
 pub type ClientError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A POST of JSON with a bearer key; an empty key sends none.
-#[must_use]
 pub fn post(path: &str, key: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
     let mut request = Request::post(path).header("host", "mesh").header("content-type", "application/json");
     if !key.is_empty() {
@@ -97,7 +94,6 @@ pub fn post(path: &str, key: &str, body: impl Into<Bytes>) -> Request<Full<Bytes
 }
 
 /// A GET with a bearer key; an empty key sends none.
-#[must_use]
 pub fn get(path: &str, key: &str) -> Request<Full<Bytes>> {
     let mut request = Request::get(path).header("host", "localhost");
     if !key.is_empty() {

@@ -13,7 +13,6 @@ pub struct TenantConfig {
 
 impl TenantConfig {
     /// A story's tenant `name`, with the key [`TenantConfig::key`].
-    #[must_use]
     pub fn new(name: &str) -> Self {
         let mut story = Self { name: name.to_owned(), yaml: String::new() };
         let key = story.key();
@@ -28,7 +27,6 @@ impl TenantConfig {
     }
 
     /// The secret of the story's key.
-    #[must_use]
     pub fn key(&self) -> String {
         format!("sk-test-{:-<40}", self.name)
     }

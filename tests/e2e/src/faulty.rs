@@ -95,7 +95,6 @@ impl UpstreamFault {
     }
 
     /// The model name that asks for it.
-    #[must_use]
     pub fn model(self) -> String {
         let name = NAMES.iter().find(|(_, fault)| *fault == self).map_or("none", |(name, _)| name);
         format!("fault/{name}")
@@ -148,7 +147,6 @@ impl FaultyUpstream {
     }
 
     /// Its base address, without a path.
-    #[must_use]
     pub fn url(&self) -> String {
         format!("http://{}", self.addr)
     }
@@ -164,19 +162,16 @@ impl FaultyUpstream {
     }
 
     /// The body of the last call.
-    #[must_use]
     pub fn last_request(&self) -> serde_json::Value {
         self.state.asked.lock().last().cloned().unwrap_or_default()
     }
 
     /// The bodies of all calls, in the order in which they came.
-    #[must_use]
     pub fn all_asked(&self) -> Vec<serde_json::Value> {
         self.state.asked.lock().clone()
     }
 
     /// Calls received with a key.
-    #[must_use]
     pub fn calls_with(&self, key: &str) -> u64 {
         self.state.by_key.lock().get(key).copied().unwrap_or_default()
     }
@@ -187,13 +182,11 @@ impl FaultyUpstream {
     }
 
     /// Calls received.
-    #[must_use]
     pub fn calls(&self) -> u64 {
         self.state.calls.load(Ordering::SeqCst)
     }
 
     /// Calls whose connection the gateway closed before their answer ended.
-    #[must_use]
     pub fn left(&self) -> u64 {
         self.state.left.load(Ordering::SeqCst)
     }

@@ -48,13 +48,11 @@ impl DialectServer {
     }
 
     /// Its base address, without a path.
-    #[must_use]
     pub fn url(&self) -> String {
         self.server.url()
     }
 
     /// The last call.
-    #[must_use]
     pub fn last_request(&self) -> DialectRequest {
         self.asked.lock().last().cloned().unwrap()
     }

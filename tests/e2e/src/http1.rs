@@ -36,7 +36,6 @@ pub struct MessageHead {
 
 impl MessageHead {
     /// The status of a reply.
-    #[must_use]
     pub fn status(&self) -> u16 {
         self.line.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or(0)
     }
@@ -98,7 +97,6 @@ pub struct BodyReader {
 
 impl BodyReader {
     /// The body that follows a head.
-    #[must_use]
     pub const fn new(framing: BodyFraming) -> Self {
         let left = match framing {
             BodyFraming::Length(length) => length,

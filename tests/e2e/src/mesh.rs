@@ -87,13 +87,11 @@ pub struct DemoServerInfo {
 
 impl Mesh {
     /// Starts a mesh with the given executable and waits until it is ready.
-    #[must_use]
     pub fn start(binary: &str) -> Self {
         Self::start_with(binary, &[])
     }
 
     /// As [`Mesh::start`], with more arguments for `up`.
-    #[must_use]
     pub fn start_with(binary: &str, more: &[&str]) -> Self {
         let mut permit = MeshPermit::acquire();
         let dir = tempfile::tempdir().unwrap();
@@ -121,25 +119,21 @@ impl Mesh {
     }
 
     /// The edge of a region.
-    #[must_use]
     pub fn edge(&self, region: &str) -> &NodeInfo {
         self.facts.nodes.iter().find(|node| node.role == "edge" && node.region == region).unwrap()
     }
 
     /// Where callers reach the edge of a region.
-    #[must_use]
     pub fn url(&self, region: &str) -> String {
         self.edge(region).url.clone().unwrap()
     }
 
     /// Where callers reach the edge of a region without TLS.
-    #[must_use]
     pub fn plain(&self, region: &str) -> String {
         self.edge(region).plain.clone().unwrap()
     }
 
     /// A caller that offers HTTP/2 and HTTP/1.1.
-    #[must_use]
     pub fn client(&self) -> TestClient {
         TestClient::trusting(&self.facts.ca, &["h2", "http/1.1"])
     }
@@ -158,26 +152,22 @@ impl Mesh {
     }
 
     /// The mesh's directory.
-    #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
     /// Runs an operator command against the mesh.
-    #[must_use]
     pub fn run(&self, arguments: &[&str]) -> Output {
         self.run_as(&self.facts.operator, arguments)
     }
 
     /// Runs an operator command against the mesh with the credentials in a directory.
-    #[must_use]
     pub fn run_as(&self, credentials: &Path, arguments: &[&str]) -> Output {
         let reach = ["--admin", &self.facts.admin.join(","), "--credentials", credentials.to_str().unwrap()];
         self.portolan(&[arguments, &reach].concat())
     }
 
     /// Runs the executable.
-    #[must_use]
     pub fn portolan(&self, arguments: &[&str]) -> Output {
         Command::new(&self.binary).args(arguments).output().unwrap()
     }
@@ -200,7 +190,6 @@ impl Mesh {
     }
 
     /// How a node that `up` started ended, in `up`'s words; `None` while it runs.
-    #[must_use]
     pub fn death(&self, name: &str) -> Option<String> {
         let remarks = String::from_utf8_lossy(&read(&self.dir.path().join(REMARKS))).into_owned();
         let how = remarks.split(&format!("{name} died: ")).nth(1)?;
@@ -249,7 +238,6 @@ impl Mesh {
     }
 
     /// Starts a second process of an edge, with the same certificate and a data directory of its own, at `127.0.0.2`.
-    #[must_use]
     pub fn twin(&self, name: &str) -> DuplicateEdge {
         let node = self.node(name);
         let data = self.dir().join(format!("{name}-twin"));
@@ -277,7 +265,6 @@ impl Mesh {
     }
 
     /// A node by its name.
-    #[must_use]
     pub fn node(&self, name: &str) -> &NodeInfo {
         self.facts.nodes.iter().find(|node| node.name == name).unwrap()
     }
@@ -340,7 +327,6 @@ pub fn kill(pid: u32) {
 }
 
 /// Whether any thread of a process is more than a zombie (`proc_pid_stat(5)`).
-#[must_use]
 pub fn lives(pid: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
@@ -352,13 +338,11 @@ fn signal(pid: u32, name: &str) {
 }
 
 /// A file of the mesh, such as a node's log or configuration.
-#[must_use]
 pub fn text(path: &Path) -> String {
     String::from_utf8_lossy(&read(path)).into_owned()
 }
 
 /// A file that a node begins when it has something to write, such as its records.
-#[must_use]
 pub fn text_so_far(path: &Path) -> String {
     if path.exists() { text(path) } else { String::new() }
 }
@@ -369,14 +353,12 @@ pub fn rewrite(path: &Path, text: &str) {
 }
 
 /// The server of the tests that need ClickHouse.
-#[must_use]
 pub fn clickhouse_url() -> String {
     std::env::var("CLICKHOUSE_URL")
         .unwrap_or_else(|_unset| panic!("set CLICKHOUSE_URL, or run `.ci/full clickhouse-sql`"))
 }
 
 /// An address where nothing answers.
-#[must_use]
 pub fn nobody() -> std::net::SocketAddr {
     std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }

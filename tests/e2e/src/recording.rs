@@ -34,7 +34,6 @@ impl RecordingServer {
     }
 
     /// What it was asked, in order.
-    #[must_use]
     pub fn requests(&self) -> Vec<RecordedRequest> {
         self.asked.lock().clone()
     }

@@ -88,7 +88,6 @@ pub fn long_requests() -> Vec<String> {
 }
 
 /// The one value in `json` without the whitespace around it, if `serde_json` can skip it.
-#[must_use]
 pub fn valid_text(json: &[u8]) -> Option<&str> {
     let text = str::from_utf8(json).ok()?;
     serde_json::from_str::<IgnoredAny>(text).is_ok().then(|| text.trim_ascii())

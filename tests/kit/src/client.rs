@@ -49,7 +49,6 @@ impl Connection {
     }
 
     /// Makes a drop close an HTTP/1.1 connection at once, even during a response.
-    #[must_use]
     pub fn close_on_drop(self) -> Self {
         Self { sender: self.sender, task: None, _closing: self.task.map(Task::abort_on_drop) }
     }

@@ -55,7 +55,6 @@ fn check_json_at<T: Serialize + DeserializeOwned>(level: u16, name: &str) {
 }
 
 /// Whether `found` has all of `expected`. It may have more fields and rows.
-#[must_use]
 pub fn contains(found: &Value, expected: &Value) -> bool {
     match (found, expected) {
         (Value::Object(found), Value::Object(expected)) => {
@@ -69,7 +68,6 @@ pub fn contains(found: &Value, expected: &Value) -> bool {
 }
 
 /// The lines of a golden file for `T` at `level`.
-#[must_use]
 pub fn record<T: Serialize + DeserializeOwned>(level: u16) -> String {
     let mut named = BTreeSet::new();
     let mut lines = String::new();
@@ -139,7 +137,6 @@ fn read(level: u16, file: &str, record: &dyn Fn() -> String) -> String {
 }
 
 /// The bytes that `hex` spells.
-#[must_use]
 pub fn from_hex(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }

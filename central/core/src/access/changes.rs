@@ -62,7 +62,6 @@ pub struct ChangeAuthority {
 
 impl ChangeAuthority {
     /// The tenants whose objects the author may see.
-    #[must_use]
     pub fn reach(&self) -> Reach {
         self.grants.reach(Permission::ReadConfig)
     }

@@ -10,7 +10,6 @@ use crate::EpochHistory;
 
 /// For each retained epoch that changed objects of the tenants within `reach`, the number of those changes. An object
 /// counts for the tenant that it belonged to then, because another tenant may have taken its name since.
-#[must_use]
 pub fn visible_change_counts(
     reach: &Reach,
     history: &EpochHistory,

@@ -51,14 +51,12 @@ pub struct TokenIdentity {
 
 impl TokenIdentity {
     /// The tenant of the token's own role.
-    #[must_use]
     pub fn tenant(&self) -> Option<&TenantName> {
         self.grant.as_ref()?.tenant.as_ref()
     }
 
     /// The token's roles, without those that its creator lacks in `catalog`. So a token loses a role with its creator,
     /// and taking a name that a binding lists gains nothing.
-    #[must_use]
     pub fn roles(&self, catalog: &Catalog) -> Grants {
         let given = match &self.grant {
             Some(grant) => Grants(BTreeSet::from([grant.clone()])),
@@ -78,7 +76,6 @@ impl TokenIdentity {
 
 impl Principal {
     /// The way of authentication: `certificate`, `oidc`, `token` or `key`.
-    #[must_use]
     pub const fn method(&self) -> &'static str {
         match self {
             Self::Certificate(_) | Self::BoundCertificate(_) | Self::Member(_) => "certificate",
@@ -89,13 +86,11 @@ impl Principal {
     }
 
     /// The name in an operator's certificate.
-    #[must_use]
     pub const fn certificate(&self) -> Option<&Name> {
         if let Self::Certificate(name) | Self::BoundCertificate(name) = self { Some(name) } else { None }
     }
 
     /// Whether both are the same certificate, user or token, whatever their groups.
-    #[must_use]
     pub fn is_same_caller(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::User { issuer, subject, .. }, Self::User { issuer: at, subject: known_as, .. }) => {
@@ -108,7 +103,6 @@ impl Principal {
     }
 
     /// The principal without the groups that neither a binding nor `personal_keys` names.
-    #[must_use]
     pub fn with_bound_groups(&self, catalog: &Catalog) -> Self {
         self.with_groups(&Self::bound_groups(catalog))
     }
@@ -196,7 +190,6 @@ impl Permission {
     ];
 
     /// The permission's name in the API and the docs.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Authenticated => "authenticated",
@@ -223,13 +216,11 @@ pub struct Grant {
 
 impl Grant {
     /// The role that a binding gives.
-    #[must_use]
     pub fn of(binding: &RoleBinding) -> Self {
         Self { role: binding.role, tenant: binding.tenant.clone() }
     }
 
     /// Whether the role has `permission` within its scope.
-    #[must_use]
     pub fn has(&self, permission: Permission) -> bool {
         let role = self.role;
         let is_mesh_wide = self.tenant.is_none();
@@ -258,7 +249,6 @@ pub enum Reach {
 
 impl Reach {
     /// Whether the things of `tenant` are within reach.
-    #[must_use]
     pub fn includes(&self, tenant: &TenantName) -> bool {
         match self {
             Self::Mesh => true,
@@ -267,13 +257,11 @@ impl Reach {
     }
 
     /// Whether the records of `tenant` are within reach. Those of a deleted tenant need a role in the whole mesh.
-    #[must_use]
     pub fn includes_id(&self, tenant: &TenantId, catalog: &Catalog) -> bool {
         *self == Self::Mesh || (self.includes(&tenant.name) && catalog.has_tenant(tenant))
     }
 
     /// The tenant, if exactly one is within reach.
-    #[must_use]
     pub fn only_tenant(&self) -> Option<&TenantName> {
         match self {
             Self::Tenants(tenants) if tenants.len() == 1 => tenants.first(),
@@ -288,7 +276,6 @@ pub struct Grants(BTreeSet<Grant>);
 
 impl Grants {
     /// The roles that `catalog` gives to `principal`.
-    #[must_use]
     pub fn of(principal: &Principal, catalog: &Catalog) -> Self {
         Self::given(principal, catalog).without_blocked(catalog)
     }
@@ -321,26 +308,22 @@ impl Grants {
     }
 
     /// Whether a role has `permission` in any scope.
-    #[must_use]
     pub fn allows(&self, permission: Permission) -> bool {
         permission == Permission::Authenticated || self.iter().any(|grant| grant.has(permission))
     }
 
     /// The tenants for which a role has `permission`.
-    #[must_use]
     pub fn reach(&self, permission: Permission) -> Reach {
         let scopes = self.iter().filter(|grant| grant.has(permission)).map(|grant| grant.tenant.clone());
         scopes.collect::<Option<BTreeSet<_>>>().map_or(Reach::Mesh, Reach::Tenants)
     }
 
     /// Whether the principal is an admin of the whole mesh.
-    #[must_use]
     pub fn is_mesh_admin(&self) -> bool {
         self.allows(Permission::Administer)
     }
 
     /// Whether the principal holds `grant` or a role that includes it, and so may pass it on.
-    #[must_use]
     pub fn covers(&self, grant: &Grant) -> bool {
         let is_included = |permission: Permission| match &grant.tenant {
             Some(tenant) if permission == Permission::ChangeConfig => self.administers(tenant),
@@ -351,7 +334,6 @@ impl Grants {
     }
 
     /// Whether the principal is an admin of `tenant` or of the whole mesh.
-    #[must_use]
     pub fn administers(&self, tenant: &TenantName) -> bool {
         self.iter().any(|grant| {
             grant.role == AdminRole::Admin && grant.tenant.as_ref().is_none_or(|scope| scope == tenant)

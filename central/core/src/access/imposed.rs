@@ -80,7 +80,6 @@ impl ImposedRestrictions {
     }
 
     /// The names of the restrictions that an object has at or below the dotted `paths`. A name also selects itself.
-    #[must_use]
     pub fn names_at(object: &CatalogObject, paths: &[&str], level: u16) -> BTreeSet<String> {
         let is_at = |name: &str, path: &str| {
             name == path || name == format!("`{path}`") || name.starts_with(&format!("`{path}."))
@@ -93,13 +92,11 @@ impl ImposedRestrictions {
     }
 
     /// The name of the restriction that an entry of `personal_keys.removed` is.
-    #[must_use]
     pub fn removal_name(person: &str) -> String {
         format!("the removal of {person}")
     }
 
     /// Whether an operator has set the restriction of this name.
-    #[must_use]
     pub fn contains(&self, id: &ObjectId, name: &str) -> bool {
         self.0.get(id).is_some_and(|names| names.contains(name))
     }

@@ -33,7 +33,6 @@ pub struct RevocationContext<'a> {
 
 /// The valid changes that take away the access which `parsed` does not give. `is_allowed` is the node's own check
 /// of an object.
-#[must_use]
 pub fn revocations(
     context: RevocationContext<'_>,
     parsed: ParsedConfig,

@@ -94,7 +94,6 @@ pub fn keep_minted_owners(old: &mut Catalog, current: &Catalog) -> usize {
 }
 
 /// The problems that [`keep_withdrawn`] can leave in `next`: kept objects that refer to one that the rollback removes.
-#[must_use]
 pub fn rollback_errors(next: &IndexedCatalog) -> Vec<String> {
     let is_kept = |problem: &&CatalogProblem| match &problem.object {
         ObjectId::Issuer(_) | ObjectId::RoleBinding(_) => true,

@@ -45,7 +45,6 @@ pub struct ConsoleCredential {
 
 impl ConsoleCredential {
     /// The [`Self::scope`] of a new credential.
-    #[must_use]
     pub fn scope_of(principal: &Principal, catalog: &Catalog) -> Option<BTreeSet<TenantName>> {
         if let Principal::Key(name) = principal {
             return Some(catalog.keys.get(name).map(|key| key.tenant.clone()).into_iter().collect_set());
@@ -69,7 +68,6 @@ impl ConsoleCredential {
 
 impl Principal {
     /// The principal whose quotas this one uses. Tokens count toward their creator, who could otherwise multiply a quota.
-    #[must_use]
     pub fn quota_holder(&self) -> &Self {
         match self {
             Self::Token(token) => &token.creator,
@@ -109,13 +107,11 @@ pub struct ConsoleSessions(SharedMap<KeyHash, ConsoleCredential>);
 
 impl ConsoleSessions {
     /// The link or session with this hash, unless it has expired.
-    #[must_use]
     pub fn get(&self, hash: &KeyHash, now: WallMs) -> Option<&ConsoleCredential> {
         self.0.get(hash).filter(|credential| now < credential.expires)
     }
 
     /// The hashes of the links and sessions that were issued only for `tenant`, to the person with this subject or email address.
-    #[must_use]
     pub fn of_person(&self, catalog: &Catalog, tenant: &TenantName, name: &str) -> Vec<KeyHash> {
         let scope = Some(BTreeSet::from([tenant.clone()]));
         let is_named = |user: &Principal| {

@@ -76,7 +76,6 @@ pub type CredentialsBySource = BTreeMap<String, Vec<Credential>>;
 
 impl Sources {
     /// Whether the issuer has said something about `user` after `stated`.
-    #[must_use]
     pub fn has_later_sign_in(&self, user: &Principal, stated: WallMs) -> bool {
         user.end_user().and_then(|hash| self.stated.get(&hash)).is_some_and(|known| *known > stated)
     }
@@ -84,7 +83,6 @@ impl Sources {
 
 impl Credential {
     /// The name under which its holder is the source of others.
-    #[must_use]
     pub fn holder(&self) -> Option<String> {
         match self {
             Self::Certificate(name) => Some(name.to_string()),

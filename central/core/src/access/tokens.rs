@@ -28,7 +28,6 @@ pub struct AdminToken {
 
 impl AdminToken {
     /// Whether it is neither expired nor revoked.
-    #[must_use]
     pub fn is_valid(&self, now: WallMs) -> bool {
         self.revoked.is_none() && now < self.expires
     }
@@ -66,7 +65,6 @@ pub struct AdminTokens(SharedMap<KeyHash, AdminToken>);
 
 impl AdminTokens {
     /// The token whose secret has this hash, valid or not.
-    #[must_use]
     pub fn get(&self, hash: &KeyHash) -> Option<&AdminToken> {
         self.0.get(hash)
     }

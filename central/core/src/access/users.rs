@@ -86,7 +86,6 @@ fn printable(claims: &Claims, claim: &str) -> Option<String> {
 
 impl Principal {
     /// The user of a token; `None` if its issuer has no `sign_in`.
-    #[must_use]
     pub fn of_token(token: &VerifiedToken<'_>, catalog: &Catalog) -> Option<Self> {
         let sign_in = token.issuer.sign_in.as_ref()?;
         Some(Self::User {
@@ -138,19 +137,16 @@ impl Principal {
     }
 
     /// The email address of a user. It may be unverified.
-    #[must_use]
     pub fn email(&self) -> Option<&str> {
         self.profile()?.email.as_deref()
     }
 
     /// The profile of a user.
-    #[must_use]
     pub fn profile(&self) -> Option<&UserProfile> {
         if let Self::User { profile, .. } = self { profile.as_deref() } else { None }
     }
 
     /// The readable name of a user.
-    #[must_use]
     pub fn display_name(&self) -> Option<String> {
         self.profile()?.name.clone()
     }

@@ -13,7 +13,6 @@ use wire::catalog::{
 use super::{Reach, content};
 
 /// The tenant that an object belongs to; `None` for an object of the mesh. A key's budget is looked up in `catalog`.
-#[must_use]
 pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<&'a TenantName> {
     match object {
         CatalogObject::Tenant(tenant) => Some(&tenant.name),
@@ -35,7 +34,6 @@ pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<
 }
 
 /// The tenant whose requests a budget pays for; `None` for a budget of the mesh.
-#[must_use]
 pub fn tenant_of_budget<'a>(catalog: &'a Catalog, budget: &'a Budget) -> Option<&'a TenantName> {
     tenant_of_scope(catalog, &budget.scope)
 }
@@ -58,7 +56,6 @@ pub(crate) fn tenant_of_scope<'a>(catalog: &'a Catalog, scope: &'a BudgetScope) 
 }
 
 /// Whether the filter passes the object `id` of `catalog`. [`Reach::Mesh`] passes every ID.
-#[must_use]
 pub fn is_visible_id(reach: &Reach, catalog: &Catalog, id: &ObjectId) -> bool {
     let Reach::Tenants(tenants) = reach else { return true };
     let is_own = |tenant: Option<&TenantName>| tenant.is_some_and(|tenant| tenants.contains(tenant));
@@ -136,13 +133,11 @@ fn public_server(reach: &Reach, catalog: &Catalog, model: &Model) -> Option<Arc<
 }
 
 /// Whether the filter passes an object of `catalog`.
-#[must_use]
 pub fn is_visible(reach: &Reach, catalog: &Catalog, object: &CatalogObject) -> bool {
     is_visible_id(reach, catalog, &object.id())
 }
 
 /// Whether a visible model, group, route or alias has this name, or is a pattern that matches it.
-#[must_use]
 pub fn is_visible_name(reach: &Reach, catalog: &Catalog, name: &str) -> bool {
     let matches = |known: &ModelName| known.covers(name);
     let models = catalog.models.values().filter(|model| matches(&model.name) || model.has_short_name(name));
@@ -155,7 +150,6 @@ pub fn is_visible_name(reach: &Reach, catalog: &Catalog, name: &str) -> bool {
 }
 
 /// An object of `catalog` without the fields that name other tenants or upstreams; `None` if it is hidden.
-#[must_use]
 pub fn shown(reach: &Reach, catalog: &Catalog, object: CatalogObject) -> Option<CatalogObject> {
     if *reach == Reach::Mesh {
         return Some(object);
@@ -222,7 +216,6 @@ fn public_model(mcp: Option<Arc<McpServer>>, model: Model) -> Model {
 
 /// The configuration as [`shown`]. It is not consistent, because its models have no upstreams. The cost is proportional
 /// to the size of `catalog`.
-#[must_use]
 pub fn view(reach: &Reach, catalog: &Catalog) -> Catalog {
     if *reach == Reach::Mesh {
         return catalog.clone();

@@ -71,7 +71,6 @@ pub(super) type PolicyChain<'a> = [Option<&'a CallerPolicy>; 3];
 impl<'a> WiderAccess<'a> {
     /// Compares `next`, the content of an earlier epoch, with `current`. An object that was deleted since is compared
     /// with its last version. Higher limits and budgets count too.
-    #[must_use]
     pub fn of_rollback(current: &'a Catalog, next: &Catalog, history: &EpochHistory) -> Vec<String> {
         let mut latest = current.clone();
         for change in history.previous_versions(next.epoch) {
@@ -99,7 +98,6 @@ impl<'a> WiderAccess<'a> {
     }
 
     /// The settings of existing objects that allow more in `next` than in `current`.
-    #[must_use]
     pub fn of_change(current: &'a Catalog, next: &Catalog) -> Vec<String> {
         Self::compare(current, current, next).found
     }

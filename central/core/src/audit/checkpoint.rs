@@ -45,7 +45,6 @@ struct ClosingLine {
 
 impl AuditCheckpoint {
     /// The checkpoint of `head` at `time`, signed if there is a seed.
-    #[must_use]
     pub fn new(mesh: &str, head: AuditHead, time: u64, seed: Option<&[u8; 32]>) -> Self {
         let AuditHead { era, size, root, expired } = head;
         let mesh = mesh.to_owned();
@@ -61,20 +60,17 @@ impl AuditCheckpoint {
     }
 
     /// Reads a checkpoint as JSON, alone or as the last line of an export.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let closing = serde_json::from_str::<ClosingLine>(text).map(|line| line.checkpoint);
         closing.or_else(|_other| serde_json::from_str(text)).ok()
     }
 
     /// The last line of an export, without a line break.
-    #[must_use]
     pub fn closing_line(&self) -> String {
         serde_json::json!({ "checkpoint": self }).to_string()
     }
 
     /// Whether the signature is that of `key`, or there is neither.
-    #[must_use]
     pub fn is_intact(&self) -> bool {
         let decode = |text: &Option<String>| text.as_ref().map(|text| HEXLOWER.decode(text.as_bytes()));
         match (decode(&self.key), decode(&self.signature)) {
@@ -94,7 +90,6 @@ impl AuditCheckpoint {
 }
 
 /// The public key of a seed, in hexadecimal.
-#[must_use]
 pub fn public_key(seed: &[u8; 32]) -> Option<String> {
     key_pair(seed).map(|pair| HEXLOWER.encode(pair.public_key().as_ref()))
 }

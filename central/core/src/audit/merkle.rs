@@ -26,7 +26,6 @@ impl MerkleFrontier {
     }
 
     /// The number of leaves.
-    #[must_use]
     pub const fn size(&self) -> u64 {
         self.size
     }
@@ -40,7 +39,6 @@ impl MerkleFrontier {
     }
 
     /// The hash of the whole tree.
-    #[must_use]
     pub fn root(&self) -> Digest {
         let root = self.subtrees.iter().rev().copied().reduce(|right, left| node_hash(&left, &right));
         root.unwrap_or_else(|| sha256(&[]))
@@ -48,7 +46,6 @@ impl MerkleFrontier {
 }
 
 /// The hash of a leaf with this content.
-#[must_use]
 pub fn leaf_hash(content: &[u8]) -> Digest {
     sha256(&[[0].as_slice(), content])
 }

@@ -11,7 +11,6 @@ const API_ACTIVITY: u32 = 6_003;
 const SERVICE: &str = "portolan-admin";
 
 /// The OCSF event of a record of `mesh`. The diff and the position in the log are under `unmapped`.
-#[must_use]
 pub fn to_ocsf(mesh: &str, record: &AuditRecord) -> Value {
     let (class, activity) = classify(record);
     let (status_id, status) = match record.result {

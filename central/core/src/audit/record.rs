@@ -61,7 +61,6 @@ impl AuditActor {
     }
 
     /// A caller without valid credentials.
-    #[must_use]
     pub fn anonymous(peer: Option<SocketAddr>) -> Self {
         let address = peer.map(|peer| peer.ip().to_canonical().to_string());
         Self { method: Self::ANONYMOUS.to_owned(), address, ..Self::default() }
@@ -69,19 +68,16 @@ impl AuditActor {
 
     /// The holder of a genuine credential that was refused. It counts as anonymous, so that whoever has such a credential
     /// cannot use up the holder's limit of records.
-    #[must_use]
     pub fn refused(name: &str, peer: SocketAddr) -> Self {
         Self { name: clip(name), ..Self::anonymous(Some(peer)) }
     }
 
     /// A part of central that acts by itself.
-    #[must_use]
     pub fn system(name: &str) -> Self {
         Self { name: clip(name), method: "system".to_owned(), ..Self::default() }
     }
 
     /// Whether the caller had no valid credentials.
-    #[must_use]
     pub fn is_anonymous(&self) -> bool {
         self.method == Self::ANONYMOUS
     }
@@ -133,7 +129,6 @@ pub struct AuditEvent {
 
 impl AuditEvent {
     /// One successful `action`.
-    #[must_use]
     pub fn new(category: AuditCategory, actor: AuditActor, request: &str, action: &str) -> Self {
         let request = redacted(request);
         let action = action.to_owned();
@@ -141,13 +136,11 @@ impl AuditEvent {
     }
 
     /// A refused request. `request` is its method and path.
-    #[must_use]
     pub fn refusal(actor: AuditActor, request: &str, why: &str) -> Self {
         Self::new(AuditCategory::Refusal, actor, request, "request").with_result(AuditResult::Refused, why)
     }
 
     /// A sign-in, or the reason why it was refused.
-    #[must_use]
     pub fn sign_in(actor: AuditActor, outcome: Result<(), &str>) -> Self {
         let event = Self::new(AuditCategory::SignIn, actor, "", "sign_in");
         match outcome {
@@ -272,7 +265,6 @@ pub enum AuditContent {
 
 impl AuditEntry {
     /// Reads a line that [`Self::line`] wrote.
-    #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         let (seq, rest) = line.strip_prefix(r#"{"seq":"#)?.split_once(',')?;
         let seq: u64 = seq.parse().ok()?;
@@ -291,7 +283,6 @@ impl AuditEntry {
     }
 
     /// The entry as JSON, without a line break.
-    #[must_use]
     pub fn line(&self) -> Cow<'_, str> {
         match &self.content {
             AuditContent::Record(line) => Cow::Borrowed(line.as_str()),
@@ -308,7 +299,6 @@ impl AuditEntry {
     }
 
     /// The leaf hash.
-    #[must_use]
     pub fn hash(&self) -> Digest {
         match &self.content {
             AuditContent::Record(line) => leaf_hash(line.as_bytes()),
@@ -317,7 +307,6 @@ impl AuditEntry {
     }
 
     /// The record; `None` if only its hash remains or it is malformed.
-    #[must_use]
     pub fn record(&self) -> Option<AuditRecord> {
         match &self.content {
             AuditContent::Record(line) => serde_json::from_str(line).ok(),
@@ -326,13 +315,11 @@ impl AuditEntry {
     }
 
     /// Whether only the hash remains.
-    #[must_use]
     pub const fn is_expired(&self) -> bool {
         !matches!(self.content, AuditContent::Record(_))
     }
 
     /// The tree of all earlier leaves, if this entry stands for them.
-    #[must_use]
     pub const fn pruned_tree(&self) -> Option<&MerkleFrontier> {
         match &self.content {
             AuditContent::First(_hash, earlier) => Some(earlier),

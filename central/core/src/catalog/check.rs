@@ -56,7 +56,6 @@ impl fmt::Display for CatalogProblem {
 }
 
 /// Returns all problems of `catalog`, in the order of its objects.
-#[must_use]
 pub fn check(catalog: &Catalog) -> Vec<CatalogProblem> {
     let mut checker = Checker { catalog, problems: Vec::new() };
     catalog.tenants.values().for_each(|tenant| checker.tenant(tenant));

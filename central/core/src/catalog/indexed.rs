@@ -41,7 +41,6 @@ pub struct IndexedCatalog {
 impl IndexedCatalog {
     /// Indexes and checks `next`. The cost is proportional to its difference from this configuration, unless one of the
     /// two has problems.
-    #[must_use]
     pub fn successor(&self, next: Catalog) -> Self {
         let mut indexed = self.reindexed(next);
         let is_consistent = self.problems.is_empty() && indexed.stays_consistent(&self.catalog);
@@ -107,19 +106,16 @@ impl IndexedCatalog {
     }
 
     /// The configuration.
-    #[must_use]
     pub const fn shared(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 
     /// The result of [`check()`] on the configuration.
-    #[must_use]
     pub fn problems(&self) -> &[CatalogProblem] {
         &self.problems
     }
 
     /// The size of all objects in bytes, as [`codec::decoded_size`] counts it.
-    #[must_use]
     pub const fn size(&self) -> usize {
         self.size
     }
@@ -209,7 +205,6 @@ impl IndexedCatalog {
     }
 
     /// The key with this secret, as its current or its replaced one. Only a known secret costs a pass over the keys.
-    #[must_use]
     pub fn key_with_secret(&self, hash: &KeyHash) -> Option<&Key> {
         if !self.has_secret(hash) {
             return None;

@@ -95,7 +95,6 @@ fn is_priced(receipt: &Receipt) -> bool {
 
 impl Repricer {
     /// Rows are for the days of `zone`.
-    #[must_use]
     pub fn new(
         state: ReplicatedState,
         model: ModelName,
@@ -159,12 +158,10 @@ impl Repricer {
     }
 
     /// Whether the result exceeds [`MAX_REPRICED`].
-    #[must_use]
     pub fn is_too_large(&self) -> bool {
         self.rows.len() > MAX_REPRICED.0 || self.accounts.len() > MAX_REPRICED.1
     }
 
-    #[must_use]
     pub fn finish(self) -> Repricing {
         let row = |(key, (at, amount)): (RowKey, (WallMs, i64))| {
             let (tenant, app, api_key) = key.payer;

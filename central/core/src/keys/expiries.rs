@@ -14,7 +14,6 @@ use crate::recovery::RECOVERY_AUTHOR;
 ///
 /// A key that is known to have changed after that stamp is left out, because the edge may lack an extension. Where the
 /// records no longer tell, the earlier expiry wins: an operator can extend it again.
-#[must_use]
 pub fn lost_expiries(
     (stamp, reported): (Stamp, &BTreeMap<KeyHash, WallMs>),
     catalog: &Catalog,

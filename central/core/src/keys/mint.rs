@@ -92,7 +92,6 @@ pub fn mint(
 
 /// The key with a new secret. The replaced one never outlives the expiry that it had. Earlier ones keep their overlaps,
 /// unless this rotation has none.
-#[must_use]
 pub fn rotate(key: &Key, secret: &NewSecret, rotation: Rotation) -> Key {
     let end = rotation.at.plus(rotation.overlap);
     let until = key.expires().map_or(end, |expires| expires.min(end));

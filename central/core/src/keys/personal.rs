@@ -25,7 +25,6 @@ pub const NAME_PREFIX: &str = "person-";
 const MAX_KEYS: usize = 10;
 
 /// The end user of a person's calls.
-#[must_use]
 pub fn user_hash(issuer: &Name, subject: &str) -> UserHash {
     UserHash::of_person(digest(&SHA256, format!("{issuer}\0{subject}").as_bytes()).as_ref())
 }
@@ -36,7 +35,6 @@ pub fn all_terms(catalog: &Catalog) -> impl Iterator<Item = (&TenantName, &Perso
 }
 
 /// A person's keys in all tenants.
-#[must_use]
 pub fn keys_of(catalog: &Catalog, user: UserHash) -> Vec<&Key> {
     let prefix = format!("{NAME_PREFIX}{user}-");
     let later = catalog.keys.iter_from(prefix.as_str()).map(|(_name, key)| key);
@@ -47,7 +45,6 @@ pub fn keys_of(catalog: &Catalog, user: UserHash) -> Vec<&Key> {
 }
 
 /// The name of the person whose hash has these hexadecimal digits.
-#[must_use]
 pub fn name_of(catalog: &Catalog, user: &str) -> Option<String> {
     let keys = keys_of(catalog, UserHash(u64::from_str_radix(user, 16).ok()?));
     let newest = keys.into_iter().filter_map(Key::person).max_by_key(|person| person.lapses)?;
@@ -55,7 +52,6 @@ pub fn name_of(catalog: &Catalog, user: &str) -> Option<String> {
 }
 
 /// The budgets in which each holder of a tenant's personal keys has an account.
-#[must_use]
 pub fn budgets<'a>(catalog: &'a IndexedCatalog, tenant: &TenantName) -> Vec<&'a Budget> {
     let pays = |budget: &&Budget| matches!(&budget.scope, BudgetScope::EachUser(_, app) if app.as_ref().is_none_or(|app| app.as_str() == PERSONAL_APP));
     catalog.budgets_from(Some(tenant), "", "").filter(pays).collect()
@@ -63,7 +59,6 @@ pub fn budgets<'a>(catalog: &'a IndexedCatalog, tenant: &TenantName) -> Vec<&'a 
 
 /// A tenant's people whose subject, email address or readable name is `name`. The issuer assigns subjects, so one of those
 /// wins over the names, which users may be able to choose.
-#[must_use]
 pub fn find<'a>(catalog: &'a Catalog, tenant: &TenantName, name: &str) -> Vec<&'a Person> {
     let later = catalog.keys.iter_from(NAME_PREFIX).map(|(_name, key)| key);
     let keys = later.take_while(|key| key.name.as_str().starts_with(NAME_PREFIX));
@@ -83,13 +78,11 @@ pub fn find<'a>(catalog: &'a Catalog, tenant: &TenantName, name: &str) -> Vec<&'
 
 impl Principal {
     /// The end user of the principal's personal keys, if it signed in at an issuer.
-    #[must_use]
     pub fn end_user(&self) -> Option<UserHash> {
         if let Self::User { issuer, subject, .. } = self { Some(user_hash(issuer, subject)) } else { None }
     }
 
     /// The tenants in which the principal may have personal keys.
-    #[must_use]
     pub fn personal_tenants(&self, catalog: &Catalog) -> Vec<TenantName> {
         if !matches!(self, Self::User { .. }) {
             return Vec::new();
@@ -101,7 +94,6 @@ impl Principal {
     }
 
     /// Whether some tenant has removed the principal from its personal keys.
-    #[must_use]
     pub fn is_removed(&self, catalog: &Catalog) -> bool {
         let Self::User { issuer, subject, .. } = self else { return false };
         let email = self.profile().and_then(|profile| profile.email.as_deref());
@@ -118,7 +110,6 @@ impl Principal {
     }
 
     /// Whether the terms name the user, as one of everyone, by a group or by claims.
-    #[must_use]
     pub fn is_listed(&self, terms: &PersonalKeys) -> bool {
         let Self::User { groups, .. } = self else { return false };
         terms.everyone
@@ -142,7 +133,6 @@ impl Principal {
 }
 
 /// The changes that renew a user's keys in the tenants to which the user still belongs.
-#[must_use]
 pub fn renew(catalog: &Catalog, user: &Principal, now: WallMs) -> Vec<Change> {
     let keys = user.end_user().map(|hash| keys_of(catalog, hash)).unwrap_or_default();
     let renewed = |key: &Key| {
@@ -290,7 +280,6 @@ pub fn revoke(catalog: &Catalog, user: UserHash, is_chosen: impl Fn(&Key) -> boo
 }
 
 /// Whether `changes` do nothing but remove one person who has a key.
-#[must_use]
 pub fn is_removal(current: &Catalog, changes: &[Change]) -> bool {
     let [Change::Put(CatalogObject::App(new))] = changes else { return false };
     let Some(mut expected) = current.apps.get(&(new.tenant.clone(), new.name.clone())).cloned() else {

@@ -39,13 +39,11 @@ pub struct KeyRecords {
 
 impl KeyRecords {
     /// The end of the key's last call whose receipt central has, at most a minute too early.
-    #[must_use]
     pub fn last_use(&self, key: &Name) -> Option<WallMs> {
         self.last_use.get(key).copied()
     }
 
     /// The objects that changed outside epochs after `have`; `None` if that is too long ago.
-    #[must_use]
     pub fn changed_since(&self, have: Stamp) -> Option<Vec<Arc<Vec<ObjectId>>>> {
         let later = self.journal.iter_from(&have).filter(|(stamp, _ids)| **stamp > have);
         (have >= self.dropped).then(|| later.map(|(_stamp, ids)| Arc::clone(ids)).collect())

@@ -39,7 +39,6 @@ pub struct CrashRecord {
 
 impl CrashRecord {
     /// The number of accounts with a charge that was not refunded.
-    #[must_use]
     pub fn accounts(&self) -> usize {
         self.charges.len()
     }

@@ -75,7 +75,6 @@ pub enum DecisionKind {
 
 impl DecisionKind {
     /// The decision as the ledger retains it: a repricing without its accounts and rows.
-    #[must_use]
     pub fn recorded(&self) -> Self {
         let Self::Reprice(whole) = self else { return self.clone() };
         Self::Reprice(Box::new(Repricing {
@@ -88,7 +87,6 @@ impl DecisionKind {
     }
 
     /// The edge that the decision declares lost.
-    #[must_use]
     pub const fn lost_edge(&self) -> Option<&Name> {
         match self {
             Self::Lost { edge, .. } | Self::Reserve((edge, _)) => Some(edge),
@@ -165,7 +163,6 @@ impl Ledger {
     }
 
     /// Looks up a budget, even if it was removed.
-    #[must_use]
     pub fn budget(&self, id: BudgetId) -> Option<&Budget> {
         self.budgets.get(&id.budget()).map(|budget_accounts| &budget_accounts.budget)
     }
@@ -227,13 +224,11 @@ impl Ledger {
     }
 
     /// Boot ID of the edge's process if its current incarnation is lost. That process must register again.
-    #[must_use]
     pub fn lost_process(&self, edge: &Name) -> Option<u64> {
         self.edges.get(edge).and_then(super::EdgeIncarnations::lost_process)
     }
 
     /// Whether central expects no further credit or receipts from `edge`.
-    #[must_use]
     pub fn is_settled(&self, edge: &Name) -> bool {
         self.edges.get(edge).is_none_or(super::EdgeIncarnations::is_settled)
     }

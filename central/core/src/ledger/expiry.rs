@@ -70,7 +70,6 @@ impl Ledger {
 
     /// The edges that are silent and were so at `at`, or that have yet to report to this era. One that was declared lost is
     /// not among them.
-    #[must_use]
     pub fn edges_silent_at(&self, at: WallMs) -> BTreeSet<Name> {
         let clock = LogMs(self.clock.0.saturating_add(at.as_millis()).saturating_sub(self.now.as_millis()));
         let silent = self.edges.iter().filter(|(_edge, of)| of.is_silent_since(clock));
@@ -78,7 +77,6 @@ impl Ledger {
     }
 
     /// The number of edges that have a record.
-    #[must_use]
     pub fn known_edges(&self) -> usize {
         self.edges.len()
     }

@@ -53,7 +53,6 @@ pub struct LeaseScan {
 
 impl LeaseScan {
     /// A scan of one budget's leases.
-    #[must_use]
     pub fn of(budget: BudgetId) -> Self {
         Self { only: Some(budget), ..Self::default() }
     }

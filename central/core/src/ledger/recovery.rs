@@ -50,13 +50,11 @@ impl LedgerRecovery {
 
 impl Ledger {
     /// The edges that must report, or be declared lost, before strict budgets grant credit again.
-    #[must_use]
     pub const fn awaited_edges(&self) -> &BTreeSet<Name> {
         &self.recovery.awaited
     }
 
     /// The era in which a log entry was applied.
-    #[must_use]
     pub fn era_of(&self, revision: Revision) -> Era {
         let start = self.recovery.starts.iter().rev().find(|start| start.revision <= revision);
         start.map_or(Era(0), |start| start.era)

@@ -15,7 +15,6 @@ const MAX_LEAD: Duration = Duration::from_secs(60);
 
 impl Ledger {
     /// How far the ledger's time is after `now`, if that is more than a minute.
-    #[must_use]
     pub fn ahead_of(&self, now: WallMs) -> Option<Duration> {
         Some(self.now.since(now)).filter(|lead| *lead > MAX_LEAD)
     }

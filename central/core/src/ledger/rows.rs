@@ -73,13 +73,11 @@ pub struct BalanceScan {
 
 impl BalanceScan {
     /// A scan of one budget's accounts.
-    #[must_use]
     pub fn of(budget: BudgetId) -> Self {
         Self { only: Some(budget), ..Self::default() }
     }
 
     /// The retained windows of every budget, oldest first.
-    #[must_use]
     pub fn rows(self) -> Vec<LedgerRow> {
         self.rows.into_values().collect()
     }
@@ -94,7 +92,6 @@ impl BalanceScan {
 
 impl Ledger {
     /// Computes the balance of every budget's retained windows, oldest first.
-    #[must_use]
     pub fn check(&self) -> Vec<LedgerRow> {
         let mut check = BalanceScan::default();
         self.scan_balances(&mut check, usize::MAX);
@@ -140,7 +137,6 @@ impl Ledger {
 impl Ledger {
     /// Whether more than a twentieth of an account of `budget` is reserved at `now`. It reads at most `max_accounts`, which
     /// are a random sample, because users are ordered by their hashes.
-    #[must_use]
     pub fn has_reserved_account(&self, budget: BudgetId, now: WallMs, max_accounts: usize) -> bool {
         self.accounts_after(Some(budget), None).take(max_accounts).any(|((_budget, slot), all, account)| {
             let balance = row(all, slot, true, account, &self.edges, self.clock);
@@ -149,7 +145,6 @@ impl Ledger {
     }
 
     /// The balance of one account's open window; `None` if no credit was requested in it yet.
-    #[must_use]
     pub fn current_row(&self, account: BudgetId) -> Option<LedgerRow> {
         let budget_accounts = self.budgets.get(&account.budget())?;
         let window = budget_accounts.open_window(self.now)?;
@@ -160,7 +155,6 @@ impl Ledger {
 
 impl LedgerRow {
     /// Whether the window has spending, a correction or much reserved credit. Every strict budget has grants, used or not.
-    #[must_use]
     pub const fn is_used(&self) -> bool {
         self.spent.0 > 0 || self.corrected != 0 || self.has_much_reserved()
     }

@@ -12,7 +12,6 @@ use super::{EdgeIncarnations, Ledger};
 impl Ledger {
     /// Reads up to `max_budgets` budgets, starting at `from`. Returns those that may have spending, a correction or
     /// reserved credit in a retained window, and where to continue if there are more.
-    #[must_use]
     pub fn used_budgets(&self, from: BudgetId, max_budgets: usize) -> (Vec<BudgetId>, Option<BudgetId>) {
         let mut budgets = self.budgets.iter_from(&from);
         let used = budgets.by_ref().take(max_budgets).filter(|(_id, all)| {

@@ -25,7 +25,6 @@ pub struct Utilization {
 
 impl Ledger {
     /// The utilization of one account; `None` if no credit was requested in its open window.
-    #[must_use]
     pub fn utilization(&self, budget: BudgetId, now: WallMs) -> Option<Utilization> {
         let accounts = self.budgets.get(&budget.budget())?;
         let slot = (budget.user(), accounts.open_window(self.now)?);
@@ -33,7 +32,6 @@ impl Ledger {
     }
 
     /// An account's open window, and the spending that counts against its limit.
-    #[must_use]
     pub fn spending(&self, account: BudgetId, now: WallMs) -> Option<(WindowId, Amount)> {
         let accounts = self.budgets.get(&account.budget())?;
         let window = accounts.open_window(self.now)?;
@@ -43,7 +41,6 @@ impl Ledger {
 
     /// Reads up to `max_accounts` accounts of a per-user budget, starting at `from`. Returns those of the open window,
     /// and where to continue if there are more.
-    #[must_use]
     pub fn user_utilizations(
         &self,
         budget: BudgetId,

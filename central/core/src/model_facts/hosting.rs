@@ -3,7 +3,6 @@
 use wire::catalog::policy::listing::has_cloud_tag;
 
 /// Whether only hosted services have a model of this name, so that any other server of it is a proxy.
-#[must_use]
 pub fn is_hosted_only(model: &str) -> bool {
     let name = model.rsplit('/').next().unwrap_or(model);
     let has = |parts: &[&str]| parts.iter().any(|part| name.contains(*part));
@@ -17,7 +16,6 @@ pub fn is_hosted_only(model: &str) -> bool {
 }
 
 /// Whether a maker of open models has this name in its own API. Servers of the weights use their repository's name.
-#[must_use]
 pub fn is_api_name(model: &str) -> bool {
     let mut makers = ["deepseek", "moonshot", "zai", "minimax"].into_iter().filter_map(super::service);
     makers.any(|maker| maker.find(model).is_some())

@@ -44,7 +44,6 @@ type Entry<'a> = (ObjectId, Option<&'a TenantName>);
 type Entries<'a> = Box<dyn Iterator<Item = Entry<'a>> + 'a>;
 
 /// The objects that `query` selects and that a caller with `reach` may see.
-#[must_use]
 pub fn page(catalog: &IndexedCatalog, reach: &Reach, kind: ObjectKind, query: &PageQuery) -> ObjectPage {
     let mut items = Vec::new();
     let mut last = None;

@@ -20,7 +20,6 @@ pub struct CatalogDiff {
 
 impl CatalogDiff {
     /// The changes that lead from `before` to `after`.
-    #[must_use]
     pub fn between(before: &Catalog, after: &Catalog) -> Self {
         let mut changes = before.changes_to(after);
         changes.retain(|change| owners::has_step(change, before, after));

@@ -77,7 +77,6 @@ fn find_one(all: &BTreeMap<String, ObjectId>, kind: &str, name: &str) -> Result<
 }
 
 /// Plans removing those of `ids` that exist. Each that a remaining object refers to is a fault.
-#[must_use]
 pub fn remove(current: &Catalog, ids: &BTreeSet<ObjectId>, context: &PlanContext) -> ResolvedChange {
     let mut next = current.clone();
     for id in ids {
@@ -208,7 +207,6 @@ pub fn assigned_file(
 }
 
 /// Restates an error in the result of [`edited_file`] without its position, since no user has seen that file.
-#[must_use]
 pub fn without_position(error: SettingError) -> SettingError {
     match error.field.split_once("[0].").filter(|_parts| !error.file.is_empty()) {
         Some((_list, field)) => fault(format!("{}: {field}", error.file), error.what),

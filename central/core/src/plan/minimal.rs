@@ -35,7 +35,6 @@ const INHERITED: [&str; 9] = [
 ];
 
 /// The configuration without minted keys, as one file that changes nothing when it is applied.
-#[must_use]
 pub fn export(catalog: &Catalog, level: u16) -> Value {
     let context = PlanContext { level, ..PlanContext::default() };
     let wildcards: Vec<_> = catalog.models.values().filter(|model| model.name.is_pattern()).collect();

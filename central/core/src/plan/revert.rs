@@ -59,7 +59,6 @@ pub enum RevertError {
 }
 
 /// The newest retained epoch in which an object had other settings than now, or did not exist.
-#[must_use]
 pub fn previous_epoch(history: &EpochHistory, current: &Catalog, id: &ObjectId) -> Option<Epoch> {
     let now = form(current, id);
     let mut earlier = current.clone();

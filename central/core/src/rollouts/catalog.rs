@@ -89,7 +89,6 @@ pub(crate) fn notes(current: &Catalog, next: &Catalog) -> Vec<String> {
 }
 
 /// The edit of the files that finishes a promoted rollout.
-#[must_use]
 pub fn finishing(baseline: &ModelName, CanaryRollout { canary, scope, .. }: &CanaryRollout) -> String {
     match scope {
         Some(scope) => format!("to finish, replace {baseline} with {canary} in {scope} and apply"),
@@ -103,7 +102,6 @@ pub(crate) fn is_finished(catalog: &Catalog, baseline: &ModelName, rollout: &Can
 }
 
 /// The reason why a rollout cannot begin in `catalog`, with the fix.
-#[must_use]
 pub fn start_error(catalog: &Catalog, spec: &RolloutSpec) -> Option<String> {
     let RolloutSpec { baseline, canary, scope, .. } = spec;
     for (field, name) in [("baseline", baseline), ("canary", canary)] {

@@ -20,13 +20,11 @@ use subject::AuditSubject;
 
 impl ReplicatedState {
     /// The replicated part of the audit log.
-    #[must_use]
     pub const fn audit(&self) -> &AuditState {
         &self.audit
     }
 
     /// The audit log's extent.
-    #[must_use]
     pub fn audit_head(&self) -> AuditHead {
         let audit = self.audit();
         AuditHead { era: self.era.0, size: audit.size(), root: audit.root(), expired: audit.expired() }

@@ -10,13 +10,11 @@ use crate::access::{AdminToken, ConsoleCredential, Grant, Grants, Principal};
 
 impl ReplicatedState {
     /// The facts about the sources of credentials.
-    #[must_use]
     pub const fn sources(&self) -> &Sources {
         &self.sources
     }
 
     /// The holder of an operator's certificate.
-    #[must_use]
     pub fn certificate_holder(&self, name: &Name) -> Principal {
         let is_first = matches!(&self.sources.first_operator, FirstOperator::Named(first) if first == name);
         let is_of_machine = machine_of_node(name, Role::Operator).is_some_and(|one| self.has_machine(&one));
@@ -28,7 +26,6 @@ impl ReplicatedState {
     }
 
     /// Whether the first use of a certificate makes it an admin.
-    #[must_use]
     pub fn awaits_operator(&self, name: &Name, issued: WallMs) -> bool {
         // A certificate states its time of issue in whole seconds.
         let is_earlier = |until: WallMs| issued.as_millis() / 1_000 < until.as_millis() / 1_000;
@@ -43,7 +40,6 @@ impl ReplicatedState {
     }
 
     /// The link or session with this hash, if it and the credential that it came from may be used now.
-    #[must_use]
     pub fn console_credential(&self, hash: &KeyHash, now: WallMs) -> Option<&ConsoleCredential> {
         let credential = self.console_sessions.get(hash, now)?;
         let has_source = match (&credential.principal, &credential.source) {
@@ -76,7 +72,6 @@ impl ReplicatedState {
     }
 
     /// Whether a principal can no longer authenticate. Whoever stole its credentials may have created tokens with them.
-    #[must_use]
     pub fn is_barred(&self, principal: &Principal) -> bool {
         match principal {
             Principal::Certificate(name) | Principal::BoundCertificate(name) => {
@@ -100,7 +95,6 @@ impl ReplicatedState {
     }
 
     /// A user as of the last sign-in that central remembers.
-    #[must_use]
     pub fn last_sign_in(&self, user: &Principal) -> Option<&Principal> {
         self.sources.users.get(&user.end_user()?)
     }

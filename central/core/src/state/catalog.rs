@@ -106,7 +106,6 @@ impl ReplicatedState {
     }
 
     /// The URLs of epoch `to` that the webhooks of `content` do not have now.
-    #[must_use]
     pub fn earlier_urls(&self, to: Epoch, content: &Catalog) -> Vec<(CredentialId, SealedSecret)> {
         let urls = self.history.urls_of(to).into_iter();
         urls.filter(|(of, sealed)| of.is_used_in(content) && self.credentials.get(*of) != Some(*sealed))
@@ -264,7 +263,6 @@ impl ReplicatedState {
     }
 
     /// For each sealed credential, the newest version of its provider that had the key.
-    #[must_use]
     pub fn credential_bindings(&self) -> CredentialBindings {
         let binding = |of: &CredentialId| {
             let now = self.catalog.providers.get(&of.provider).filter(|provider| provider.has_key(&of.key));

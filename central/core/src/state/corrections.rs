@@ -17,7 +17,6 @@ use crate::usage_store::StorePhase;
 const SAME_CAUSE_MS: u64 = 3_600_000;
 
 impl ReplicatedState {
-    #[must_use]
     pub const fn corrections(&self) -> &Corrections {
         &self.corrections
     }

@@ -32,7 +32,6 @@ struct JoinPlan {
 
 impl ReplicatedState {
     /// The join tokens, names and revocations.
-    #[must_use]
     pub const fn identities(&self) -> &Identities {
         &self.identities
     }

@@ -9,13 +9,11 @@ use crate::{CommandRejection, CommandReply, StateEffect};
 
 impl ReplicatedState {
     /// The records about keys.
-    #[must_use]
     pub fn key_records(&self) -> &KeyRecords {
         &self.key_records
     }
 
     /// The restrictions that operators have set on tenants' objects.
-    #[must_use]
     pub const fn imposed(&self) -> &crate::access::ImposedRestrictions {
         &self.imposed
     }

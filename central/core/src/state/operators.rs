@@ -51,7 +51,6 @@ impl ReplicatedState {
     }
 
     /// The names of the operators' certificates of the machines that have these central nodes.
-    #[must_use]
     pub fn machine_operators(&self, centrals: &[Name]) -> Vec<String> {
         let machines = centrals.iter().filter_map(|central| machine_of_node(central, Role::Central));
         let known = machines.filter(|machine| self.sources.machines.contains(machine));

@@ -62,25 +62,21 @@ impl ReplicatedState {
     }
 
     /// The lowest Raft term since the last restore; 0 if there was none.
-    #[must_use]
     pub fn first_term(&self) -> u64 {
         first_term(self.ledger.restored())
     }
 
     /// Whether a restore took place after this stamp.
-    #[must_use]
     pub fn is_restored_since(&self, stamp: Stamp) -> bool {
         stamp.era < self.ledger.restored()
     }
 
     /// Whether the mesh's format level allows a new era without a restore.
-    #[must_use]
     pub fn can_recover(&self) -> bool {
         self.supports(Feature::Recovery)
     }
 
     /// Whether an edge must report its records before it may register.
-    #[must_use]
     pub fn needs_report(&self, edge: &Name, hello: &Hello) -> bool {
         if self.era == Era(0) || self.ledger.has_reported(edge) {
             return false;
@@ -93,7 +89,6 @@ impl ReplicatedState {
     }
 
     /// The evidence in a `Hello` that this state lacks log entries. It is conclusive only after a linearizable read.
-    #[must_use]
     pub fn lost_state(&self, edge: &Name, hello: &Hello) -> Option<LostState> {
         let (stamp, epoch) = hello.have.filter(|(stamp, _epoch)| stamp.era >= self.era)?;
         // Changes of minted keys advance the stamp within an epoch.

@@ -15,7 +15,6 @@ use crate::{CommandRejection, CommandReply, StateEffect};
 
 impl ReplicatedState {
     /// The region of each member, each registered edge and each other holder of a name, even if it is revoked.
-    #[must_use]
     pub fn node_regions(&self) -> BTreeMap<(Role, Name), RegionName> {
         let named = self.identities.names.iter().map(|(name, record)| (record.role, name, &record.region));
         let edges = self.registry.edges.iter().map(|(name, edge)| (Role::Edge, name, &edge.region));
@@ -29,7 +28,6 @@ impl ReplicatedState {
     }
 
     /// The known nodes of the machine that has this name, or has a node of this name.
-    #[must_use]
     pub fn machine_nodes(&self, name: &Name) -> NodeSet {
         let is_known = |role: Role, name: &Name| {
             (role == Role::Central && self.is_member(name))
@@ -49,7 +47,6 @@ impl ReplicatedState {
     }
 
     /// The directory that edges receive.
-    #[must_use]
     pub fn edge_directory(&self) -> NodeDirectory {
         let removals = self.registry.removals.values().filter(|_one| self.supports(Feature::ObjectRetention));
         let edges = removals.flat_map(|one| &one.nodes).filter(|(role, _name)| *role == Role::Edge);
@@ -86,7 +83,6 @@ impl ReplicatedState {
     }
 
     /// Whether a removal has nothing left to do about a node.
-    #[must_use]
     pub fn is_removed(&self, (role, name): &(Role, Name)) -> bool {
         self.identities.revocation(*role, name).is_some()
             && !(*role == Role::Edge && self.registry.edges.contains_key(name))

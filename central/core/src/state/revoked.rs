@@ -33,7 +33,6 @@ impl RevokedSecrets for RevocationList {
 
 impl ReplicatedState {
     /// Hashes of every secret that was ever revoked.
-    #[must_use]
     pub fn revoked(&self) -> RevocationList {
         let retired = self.key_records.retired().clone();
         RevocationList { catalog: self.catalog.clone(), remembered: self.revoked.clone(), retired }

@@ -17,13 +17,11 @@ use crate::{CommandRejection, CommandReply, StateEffect};
 
 impl ReplicatedState {
     /// The rollouts that are live or have ended recently.
-    #[must_use]
     pub const fn rollouts(&self) -> &RolloutRecords {
         &self.rollouts
     }
 
     /// The seeds of the live rollouts that were started or promoted after epoch `to`.
-    #[must_use]
     pub fn rollouts_undone_by_rollback(&self, to: Epoch) -> Vec<u64> {
         let undone = self.rollouts.values().filter(|record| record.phase.is_live() && record.decided > to);
         undone.map(|record| record.spec.seed).collect()

@@ -140,7 +140,6 @@ impl ReplicatedState {
     }
 
     /// The valid credentials that can change their owner.
-    #[must_use]
     pub fn credentials_by_source(&self, at: WallMs) -> CredentialsBySource {
         let mut all = CredentialsBySource::new();
         let mut add = |source: &str, credential| all.entry(source.to_owned()).or_default().push(credential);
@@ -168,7 +167,6 @@ impl ReplicatedState {
     }
 
     /// The credentials that end with `sources`, directly or through each other, if the certificate `kept` stays.
-    #[must_use]
     pub fn dependents(&self, mut sources: Vec<String>, kept: Option<&str>, at: WallMs) -> Vec<Credential> {
         let mut all = self.credentials_by_source(at);
         let mut found = Vec::new();

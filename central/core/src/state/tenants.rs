@@ -16,19 +16,16 @@ use crate::tenants::retention::{Erasure, Retention};
 
 impl ReplicatedState {
     /// The names of which a tenant has been deleted.
-    #[must_use]
     pub const fn used_names(&self) -> &UsedNames {
         &self.used_names
     }
 
     /// The grace periods of tenants' content.
-    #[must_use]
     pub const fn retention(&self) -> &Retention {
         &self.retention
     }
 
     /// Whether edges may erase all content of a tenant that has left, or what the settings of a present one exclude.
-    #[must_use]
     pub fn may_erase(&self, id: &TenantId, now: WallMs) -> bool {
         let is_known = self.catalog.has_tenant(id) || self.used_names.has_ended(id);
         (is_known || base::mutant!(LostTenantErased))
@@ -58,7 +55,6 @@ impl ReplicatedState {
     }
 
     /// The valid admin tokens that had roles only in tenants that `catalog` lacks.
-    #[must_use]
     pub fn orphaned_tokens(&self, catalog: &Catalog, now: WallMs) -> Vec<KeyHash> {
         let is_deleted = |tenant: &TenantName| !catalog.tenants.contains_key(tenant);
         let bound = std::cell::LazyCell::new(|| {

@@ -8,7 +8,6 @@ use crate::{CommandReply, StateEffect};
 
 impl ReplicatedState {
     /// Where the mesh keeps its usage, and which receipts are on their way there.
-    #[must_use]
     pub const fn usage_store(&self) -> &UsageStoreState {
         &self.usage_store
     }

@@ -33,7 +33,6 @@ pub enum FeedErrorKind {
 
 impl FeedErrorKind {
     /// The name in metrics.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Unreachable => "unreachable",

@@ -62,7 +62,6 @@ struct Holder {
 
 impl Retention {
     /// Whether content of a tenant, present or not, is within its grace period.
-    #[must_use]
     pub fn protects(&self, id: &TenantId, catalog: &Catalog, now: WallMs) -> bool {
         if self.general_period(&id.name).is_some_and(|until| now < until) {
             return true;
@@ -75,7 +74,6 @@ impl Retention {
     }
 
     /// Whether a tenant of this name has a grace period.
-    #[must_use]
     pub fn has_tenant(&self, name: &TenantName) -> bool {
         self.changed.contains_key(name)
             || self.departed.contains_key(&ObjectId::Tenant(name.clone()))

@@ -16,7 +16,6 @@ pub struct ModelFingerprint {
 
 impl ModelFingerprint {
     /// The fingerprint of a model of `catalog`.
-    #[must_use]
     pub fn of(model: &Model, catalog: &Catalog) -> Self {
         let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
         let identity = (

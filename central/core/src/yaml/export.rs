@@ -13,7 +13,6 @@ use super::section::Section as _;
 use super::{accounts, groups};
 
 /// The whole configuration, as one file.
-#[must_use]
 pub fn export(catalog: &Catalog) -> Value {
     let mut file = Map::new();
     for one in catalog.objects().filter(|one| !accounts::is_limit(one)) {
@@ -26,7 +25,6 @@ pub fn export(catalog: &Catalog) -> Value {
 }
 
 /// Like [`object`], with its owner and the fields that `catalog` stores as other objects.
-#[must_use]
 pub fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
     let form = match one {
         CatalogObject::Provider(provider) => with_limits(catalog, provider, object(one)),
@@ -37,7 +35,6 @@ pub fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
 }
 
 /// One object, as an item of its list.
-#[must_use]
 pub fn object(object: &CatalogObject) -> Value {
     without_nulls(match object {
         CatalogObject::Tenant(tenant) => tenant.export(),

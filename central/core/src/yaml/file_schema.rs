@@ -11,7 +11,6 @@ const COMMON_FIELDS: &[Field] = fields! {
 };
 
 /// The JSON Schema of a configuration file.
-#[must_use]
 pub fn json_schema() -> Value {
     let mut writer = SchemaWriter::default();
     let mut lists = Map::new();

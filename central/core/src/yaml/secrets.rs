@@ -79,7 +79,6 @@ pub struct ResolvedSecrets(BTreeMap<String, BTreeMap<String, String>>);
 
 impl ResolvedSecrets {
     /// Whether no reference has a value.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -107,20 +106,17 @@ pub struct FoundReference {
 
 impl FoundReference {
     /// The name of the file that holds the reference.
-    #[must_use]
     pub fn file(&self) -> &str {
         &self.place.file
     }
 
     /// Creates an error at the reference.
-    #[must_use]
     pub fn error(&self, message: &str) -> SettingError {
         SettingError { what: settings::redact(message), ..self.place.clone() }
     }
 }
 
 /// Lists the well-formed references of a file. Everything that is malformed is left for [`super::read`] to report.
-#[must_use]
 pub fn references(source: &SourceFile) -> Vec<FoundReference> {
     // Saves parsing a large export once more. A backslash can spell any of the others.
     let lower = source.text.to_ascii_lowercase();

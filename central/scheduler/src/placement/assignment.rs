@@ -18,7 +18,6 @@ use super::{ModelPlacement, PlacementProblem, Shortage, ShortageCause};
 const MEASURING_TIME: Duration = Duration::from_secs(75);
 
 /// Decides the counts of every model, in the problem's order.
-#[must_use]
 pub fn plan(problem: &PlacementProblem<'_>) -> Vec<ModelPlacement> {
     let mut assignment = Assignment::new(problem);
     let models = 0..problem.models.len();

@@ -31,7 +31,6 @@ pub struct PlacementCost {
 
 impl PlacementProblem<'_> {
     /// The published counts, by model and then by region.
-    #[must_use]
     pub fn goals(&self) -> Vec<Vec<u16>> {
         let counts = |model: &ModelState<'_>| {
             self.regions.iter().map(|region| region.goal.get(model.name).copied().unwrap_or(0)).collect()
@@ -40,7 +39,6 @@ impl PlacementProblem<'_> {
     }
 
     /// The cost of these counts, by model and then by region.
-    #[must_use]
     pub fn cost(&self, counts: &[Vec<u16>]) -> PlacementCost {
         let mut total = PlacementCost::default();
         for (model, counts) in self.models.iter().zip(counts) {

@@ -153,13 +153,11 @@ impl DemandTracker {
     }
 
     /// The time since the last request; the longest duration if there was none.
-    #[must_use]
     pub fn idle(&self, now: Mono) -> Duration {
         self.last_request.map_or(Duration::MAX, |last| now.since(last))
     }
 
     /// The work tokens per second of one replica.
-    #[must_use]
     pub fn peak(&self) -> u32 {
         let speed = self.speed.unwrap_or(SpeedProfile::ASSUMED);
         let work = u64::from(speed.input_tokens) + u64::from(speed.output_tokens) * OUTPUT_WEIGHT;

@@ -61,7 +61,6 @@ impl Requirement {
 
 impl PlacementProblem<'_> {
     /// The reason why a model could not start even if every GPU were free.
-    #[must_use]
     pub fn lasting_obstacle(&self, model: &ModelState<'_>) -> Option<super::ShortageCause> {
         let mut cause = super::ShortageCause::NoRegion;
         for region in self.regions.iter().filter(|region| model.profile.may_run_in(region.name)) {

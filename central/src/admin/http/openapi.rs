@@ -49,7 +49,6 @@ static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The admin API's OpenAPI document, as JSON.
-#[must_use]
 pub fn openapi() -> &'static str {
     DOCUMENT.as_str()
 }

@@ -129,7 +129,6 @@ impl Table {
 
 /// The statements that create and migrate the store's tables, at a server of the given major version or else at a
 /// current one.
-#[must_use]
 pub fn create_statements(config: &ClickHouseConfig, version: Option<u32>) -> Vec<String> {
     let is_modern = version.is_none_or(|major| major >= MODERN_VERSION);
     let tables = Table::ALL.iter().map(|table| table.create(config, is_modern));

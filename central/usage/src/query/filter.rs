@@ -28,7 +28,6 @@ pub struct UsageFilter {
 
 impl UsageFilter {
     /// The period that the filter selects.
-    #[must_use]
     pub const fn period(&self) -> TimeRange {
         (self.since, self.until)
     }

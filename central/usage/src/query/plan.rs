@@ -32,7 +32,6 @@ impl UsageQuery {
     }
 
     /// The hours that totals can answer, unless they have merged tags.
-    #[must_use]
     pub fn whole_hours(&self) -> Range<u64> {
         if self.by.contains(&Dimension::User) || !self.filter.users.is_empty() || self.splits_hours() {
             return 0..0;
@@ -43,7 +42,6 @@ impl UsageQuery {
 
     /// The zone's offsets that the groups depend on: each one's start, and its milliseconds ahead of UTC. The first starts
     /// at 0.
-    #[must_use]
     pub fn offsets(&self) -> Vec<(u64, i64)> {
         if !self.by.iter().any(|by| matches!(by, Dimension::Day | Dimension::Week | Dimension::Month)) {
             return Vec::new();
@@ -65,7 +63,6 @@ impl UsageQuery {
     }
 
     /// Whether a tag of a total may stand for one that this query asks about. `is_alone` if the total has no other.
-    #[must_use]
     pub fn is_hidden_by(&self, tag: &str, is_alone: bool) -> bool {
         let Some(merged) = tag.strip_suffix(MERGED_TAG).filter(|name| name.is_empty() || name.ends_with(':'))
         else {
@@ -87,7 +84,6 @@ impl UsageQuery {
 
     /// Plans the query for a store that has all receipts from `kept_from`. The totals of `merged_hours` hide tags that the
     /// query asks about, so they are used only if their receipts are pruned.
-    #[must_use]
     pub fn plan(&self, merged_hours: &BTreeSet<u64>, kept_from: Option<WallMs>) -> QueryPlan {
         let times = self.times();
         let whole = self.whole_hours();

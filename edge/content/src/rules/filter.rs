@@ -26,7 +26,6 @@ pub struct StreamFilter {
 
 impl StreamFilter {
     /// Creates a filter that applies `sets` in order.
-    #[must_use]
     pub fn new(format: ClientFormat, sets: Vec<RuleSet>) -> Self {
         let enforces = sets.iter().any(|set| set.has_action(Action::Mask) || set.has_action(Action::Block));
         Self {
@@ -87,7 +86,6 @@ impl StreamFilter {
     }
 
     /// The scanner, which has the findings so far.
-    #[must_use]
     pub const fn scanner(&self) -> &RuleScanner {
         &self.scanner
     }

@@ -101,7 +101,6 @@ impl RuleScanner {
 
 impl TextScan {
     /// The approximate size in memory.
-    #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let findings = self.findings.iter().flat_map(Findings::iter).map(|finding| 4 * size_of_val(finding));
         let values = self.values.iter().map(|value| {

@@ -22,7 +22,6 @@ pub(super) struct OutputBound {
 }
 
 /// Whether the API takes a request without a cap, and then ends the answer with the context at the latest.
-#[must_use]
 pub const fn is_cap_optional(operation: Operation, dialect: Dialect) -> bool {
     matches!(operation, Operation::Chat)
         && matches!(

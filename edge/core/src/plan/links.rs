@@ -44,13 +44,11 @@ pub type Detours = BTreeMap<Detour, Duration>;
 
 impl NodeLink {
     /// The node that this edge sends the link's packets to.
-    #[must_use]
     pub fn first_hop(&self) -> &Name {
         self.via.as_ref().map_or(&self.node, |via| &via.name)
     }
 
     /// The node's address.
-    #[must_use]
     pub fn address(&self) -> NodeAddr {
         NodeAddr { name: self.node.clone(), role: self.role, region: self.region.clone(), mesh: self.mesh }
     }
@@ -75,7 +73,6 @@ pub struct NodeLinks {
 impl NodeLinks {
     /// Builds the links of node `own` in region `home` from the node list and the open connections. Edges in `home` are
     /// excluded, because they would call the same replicas.
-    #[must_use]
     pub fn new(nodes: &[NodeAddr], own: &Name, home: &RegionName, connected: &[(Name, Duration)]) -> Self {
         let mut links: Vec<_> = nodes
             .iter()
@@ -145,13 +142,11 @@ impl NodeLinks {
     }
 
     /// Whether this edge calls a provider itself.
-    #[must_use]
     pub fn is_direct(&self, provider: &Name) -> bool {
         self.direct.contains(provider)
     }
 
     /// Whether this edge has no open link, no detour and no provider that it calls itself.
-    #[must_use]
     pub fn is_isolated(&self) -> bool {
         self.direct.is_empty() && self.routes.iter().all(|link| link.rtt.is_none())
     }
@@ -162,7 +157,6 @@ impl NodeLinks {
     }
 
     /// The links that satisfy `wanted`, in the same order.
-    #[must_use]
     pub fn only(&self, wanted: impl Fn(&NodeLink) -> bool) -> Self {
         let of = |links: &[Arc<NodeLink>]| links.iter().filter(|link| wanted(link)).cloned().collect();
         Self {
@@ -174,13 +168,11 @@ impl NodeLinks {
     }
 
     /// Edges of other regions, best first.
-    #[must_use]
     pub fn edges(&self) -> &[Arc<NodeLink>] {
         &self.edges
     }
 
     /// Central nodes, best first.
-    #[must_use]
     pub fn central(&self) -> &[Arc<NodeLink>] {
         &self.central
     }

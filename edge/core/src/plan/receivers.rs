@@ -35,7 +35,6 @@ pub fn prefer_receivers(paths: &mut [UpstreamPath], conversation: u64, input: To
 
 /// The round trip by which a relay is ranked. An upload raises the `smoothed` time of the distant relay that gets it, which
 /// must not send the next turn to another region. A rise by more than half counts.
-#[must_use]
 pub fn steady_rtt(smoothed: Duration, lowest: Duration) -> Duration {
     if lowest >= DISTANT_RTT && smoothed <= lowest + lowest / 2 { lowest } else { smoothed }
 }

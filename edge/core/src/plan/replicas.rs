@@ -7,7 +7,6 @@ use super::{ModelCandidate, UpstreamPath};
 
 impl ModelCandidate {
     /// Whether a replica within `residency` has all of `tags`, or placement can start one that has.
-    #[must_use]
     pub fn has_tagged_replica(&self, tags: &ReplicaTags, residency: &Residency) -> bool {
         let placement = self.model.serving.placement.as_ref();
         placement.is_some_and(|profile| {

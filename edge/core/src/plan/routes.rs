@@ -69,13 +69,11 @@ pub struct ModelCandidate {
 
 impl ModelCandidate {
     /// The model's name in responses and receipts: for a wildcard model, the name that matched.
-    #[must_use]
     pub fn served_name(&self) -> &ModelName {
         self.matched.as_ref().unwrap_or(&self.model.name)
     }
 
     /// The model whose servers, queue and regional load the calls share: for an adapter, its base.
-    #[must_use]
     pub fn pool_name(&self) -> &ModelName {
         self.origin
             .as_ref()
@@ -84,19 +82,16 @@ impl ModelCandidate {
     }
 
     /// The name that tells this model from others in its pool, whose failures must not open their circuit breaker.
-    #[must_use]
     pub fn name_in_pool(&self) -> Option<&str> {
         self.wildcard_match().or_else(|| self.model.policy.lora.as_ref().map(|_| self.model.upstream_name()))
     }
 
     /// The part of the matched name that `*` stands for.
-    #[must_use]
     pub fn wildcard_match(&self) -> Option<&str> {
         self.matched.as_ref()?.as_str().strip_prefix(self.pool_name().wildcard_prefix()?)
     }
 
     /// The model as routing would see it if it were live.
-    #[must_use]
     pub fn as_live(self: &Arc<Self>) -> Arc<Self> {
         if self.not_live.is_none() {
             return Arc::clone(self);
@@ -106,7 +101,6 @@ impl ModelCandidate {
     }
 
     /// Whether the model is served, or may be placed, within `residency`, which must include this region.
-    #[must_use]
     pub fn is_within(&self, residency: &Residency) -> bool {
         let may_be_placed = |needs: &ResourceProfile| {
             needs.regions.intersect(residency).regions().is_none_or(|both| !both.is_empty())
@@ -265,14 +259,12 @@ pub struct ResolvedRoute {
 
 impl ResolvedRoute {
     /// A route to one model.
-    #[must_use]
     pub fn of_model(candidate: Arc<ModelCandidate>) -> Self {
         let name = candidate.served_name().clone();
         Self::single(&name, ResolvedTarget::of_model(candidate))
     }
 
     /// A copy in which `model` is tried just before `baseline`; `None` if `baseline` is not in the route.
-    #[must_use]
     pub fn with_model_before(&self, model: &Arc<ModelCandidate>, baseline: &ModelName) -> Option<Self> {
         let baseline = self.listed().find(|candidate| candidate.model.name == *baseline)?.index;
         let mut copy = self.clone();
@@ -281,7 +273,6 @@ impl ResolvedRoute {
     }
 
     /// The model whose permissions apply to `model`: its baseline, if it is in the route only as an inserted one.
-    #[must_use]
     pub fn original_of<'a>(&'a self, model: &'a ModelCandidate) -> &'a ModelCandidate {
         let listed = |index: usize| self.listed().find(|candidate| candidate.index == index);
         let inserted = self.inserted.iter().find(|(inserted, _baseline)| inserted.index == model.index);
@@ -295,7 +286,6 @@ impl ResolvedRoute {
     }
 
     /// A copy with only the models that `keeps` accepts. A target without a model is removed.
-    #[must_use]
     pub fn retaining(&self, keeps: impl Fn(&Arc<ModelCandidate>) -> bool) -> Self {
         let mut copy = self.clone();
         copy.targets.iter_mut().for_each(|target| target.candidates.retain(&keeps));
@@ -316,7 +306,6 @@ impl ResolvedRoute {
     }
 
     /// The canonical name. An alias resolves to its route's name.
-    #[must_use]
     pub const fn name(&self) -> &ModelName {
         &self.name
     }
@@ -338,13 +327,11 @@ impl ResolvedRoute {
     }
 
     /// Maximum age of a cached response that may be served when every target fails.
-    #[must_use]
     pub const fn stale_if_error(&self) -> Option<Duration> {
         self.stale_if_error
     }
 
     /// The fallback, used only after every target has failed.
-    #[must_use]
     pub const fn last_resort(&self) -> Option<&Arc<Self>> {
         self.last_resort.as_ref()
     }
@@ -386,7 +373,6 @@ impl ResolvedRoute {
     }
 
     /// The name of the first target that has the model.
-    #[must_use]
     pub fn target_of(&self, model: &ModelCandidate) -> Option<&ModelName> {
         let has_model =
             |target: &&ResolvedTarget| target.candidates.iter().any(|one| one.index == model.index);
@@ -449,7 +435,6 @@ pub struct RouteTable {
 
 impl RouteTable {
     /// Compiles a validated catalog for one region. A route shadows a group or model of the same name.
-    #[must_use]
     pub fn compile(catalog: &Catalog, home: &RegionName) -> Self {
         let mut table = Self::default();
         let uses = ModelUse::of_all(catalog);
@@ -526,13 +511,11 @@ impl RouteTable {
     }
 
     /// The model of this name, live or not, even if a route shadows it.
-    #[must_use]
     pub fn model(&self, name: &str) -> Option<&Arc<ModelCandidate>> {
         self.models.get(name).or_else(|| self.public.as_ref()?.models.get(name))
     }
 
     /// A copy of `route` with other targets, which are models or groups. It keeps its name, cache and last resort.
-    #[must_use]
     pub fn retargeted(
         &self,
         route: &ResolvedRoute,
@@ -546,20 +529,17 @@ impl RouteTable {
 
     /// Looks up a name: exactly, or else by the longest pattern that matches. Wildcard models in the result cannot be
     /// called yet; see [`Self::filled`].
-    #[must_use]
     pub fn find(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
         self.find_unlisted(name).filter(|_route| self.is_listed(name))
     }
 
     /// Like [`Self::find`], for a name that the configuration gives. The tenant's `models` need not list it.
-    #[must_use]
     pub fn find_unlisted(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
         self.exact(name).or_else(|| self.exact(self.matching_pattern(name)?.as_str()))
     }
 
     /// Returns `requested` itself, unless no wildcard keeps it and it is a configured name followed by a date (`-20250101`,
     /// `-2025-01-01`); then returns that name. Text that is no valid name leads to its [`base::spelling`].
-    #[must_use]
     pub fn resolve<'a>(&'a self, requested: &'a str) -> &'a str {
         if let Cow::Owned(spelled) = base::spelling::model_name(requested) {
             let name = self.exact(&spelled).map(|route| route.name.as_str());

@@ -126,7 +126,6 @@ impl Wallet {
     }
 
     /// The number of accounts that a tick visits.
-    #[must_use]
     pub fn active_accounts(&self) -> usize {
         self.activity.active.len()
     }

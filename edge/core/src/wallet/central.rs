@@ -15,20 +15,17 @@ use super::{FormerIncarnation, JournalRecord, MAX_REPORT_ROWS, Wallet};
 
 impl Wallet {
     /// The incarnation that new holds are taken under.
-    #[must_use]
     pub const fn current(&self) -> Option<Incarnation> {
         self.current
     }
 
     /// The incarnation that `Hello` asks to resume. An adopted incarnation is never resumed: it ends as soon as central
     /// assigns a new one, and is charged for what the previous process may have spent.
-    #[must_use]
     pub const fn to_resume(&self) -> Option<Incarnation> {
         if self.adopted { None } else { self.current }
     }
 
     /// The highest incarnation known.
-    #[must_use]
     pub const fn last(&self) -> Option<Incarnation> {
         self.last
     }
@@ -206,7 +203,6 @@ impl Wallet {
     }
 
     /// The final reports of incarnations that have ended. The caller fills in the number of receipts in the spool.
-    #[must_use]
     pub fn final_reports(&self) -> Vec<FinalReport> {
         let ended = self.former.iter().filter(|(incarnation, former)| {
             former.ended && former.has_no_holds() && self.are_transfers_acked(**incarnation)
@@ -222,7 +218,6 @@ impl Wallet {
     }
 
     /// Whether central has closed every incarnation and none is current.
-    #[must_use]
     pub fn is_closed(&self) -> bool {
         self.current.is_none() && self.former.is_empty()
     }
@@ -242,7 +237,6 @@ impl Wallet {
     }
 
     /// Whether there are records to write.
-    #[must_use]
     pub const fn has_records(&self) -> bool {
         !self.outbox.is_empty()
     }
@@ -294,7 +288,6 @@ impl Wallet {
     }
 
     /// Records that describe the complete state. Once they are durable, older records can be discarded.
-    #[must_use]
     pub fn journal_snapshot(&self) -> Vec<JournalRecord> {
         let mut records = Vec::new();
         for (incarnation, former) in &self.former {
@@ -351,7 +344,6 @@ impl Wallet {
 
     /// The leases of all those incarnations, for a central tier that has lost log entries. `receipted` equals `spent`: the
     /// caller subtracts the receipts in its spool.
-    #[must_use]
     pub fn lease_records(&self) -> Vec<LeaseRecord> {
         let mut records = Vec::new();
         for (incarnation, former) in &self.former {

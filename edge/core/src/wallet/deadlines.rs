@@ -63,7 +63,6 @@ impl Wallet {
     }
 
     /// Whether a waiting call lacks credit. If it does not, it waits only for the journal.
-    #[must_use]
     pub fn lacks_credit(&self, id: WaitId) -> bool {
         let lacks = |(budget, _amount): &(BudgetId, Amount)| {
             self.budgets.get(budget).is_some_and(|state| state.is_short())
@@ -72,7 +71,6 @@ impl Wallet {
     }
 
     /// The capacity of an account, as far as this edge knows.
-    #[must_use]
     pub fn capacity(&self, account: BudgetId, now: Mono) -> BudgetCapacity {
         let limit = self.settings.get(account).map_or(Amount::ZERO, |terms| terms.limit);
         let unused = BudgetCapacity { left: limit, free: limit, ..BudgetCapacity::default() };

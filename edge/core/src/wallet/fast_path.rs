@@ -95,14 +95,12 @@ impl FastPath {
 
     /// A budget's spent share in thousandths, its limit and its spent amount, as last reported by central. `None` for
     /// an end user's account, which has no thresholds.
-    #[must_use]
     pub fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
         let (limit, spent) = self.shard(budget)?.load().get(&budget)?.info.last_grant?;
         Some((per_mille(spent, limit), limit, spent))
     }
 
     /// Whether a session with central is open.
-    #[must_use]
     pub fn is_attached(&self) -> bool {
         self.attached.load(Ordering::Relaxed)
     }
@@ -147,14 +145,12 @@ impl Default for FastPath {
 
 impl Wallet {
     /// The handle through which calls take holds without this wallet's lock.
-    #[must_use]
     pub fn fast_path(&self) -> Arc<FastPath> {
         Arc::clone(&self.fast)
     }
 
     /// As [`FastPath::used`], but a soft budget includes what this edge has spent since. No credit bounds that, so its
     /// thresholds must advance while central is away.
-    #[must_use]
     pub fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
         let state = self.budgets.get(&budget).filter(|_state| budget.user() == 0)?;
         match state.soft_spending() {

@@ -7,7 +7,6 @@ use super::WalletHold;
 
 impl WalletHold {
     /// The incarnation whose credit is held.
-    #[must_use]
     pub const fn incarnation(&self) -> Option<Incarnation> {
         self.incarnation
     }

@@ -85,13 +85,11 @@ impl TransferLog {
 
 impl Wallet {
     /// Whether [`Wallet::credit_request`] may have a result.
-    #[must_use]
     pub fn may_need_siblings(&self) -> bool {
         !self.waiting.is_empty() && self.can_ask()
     }
 
     /// The credit that waiting calls lack, unless the region's edges were just asked for it in vain.
-    #[must_use]
     pub fn credit_request(&self, outage: Duration, now: Mono) -> Option<CreditRequest> {
         if !self.may_need_siblings() || self.session_since.is_none_or(|since| now.since(since) < ASK_AFTER) {
             return None;
@@ -139,7 +137,6 @@ impl Wallet {
     }
 
     /// The reply to send, once no crash can bring the credit back.
-    #[must_use]
     pub fn durable_reply(&self, pending: &PendingCredit) -> Option<Vec<GivenCredit>> {
         let is_durable = pending.last.is_none_or(|last| {
             self.transfers.get(&last.incarnation).is_none_or(|log| log.durable > last.position)
@@ -175,7 +172,6 @@ impl Wallet {
     }
 
     /// Whether central knows all transfers of an incarnation. Its receipts must wait until then.
-    #[must_use]
     pub fn are_transfers_acked(&self, incarnation: Incarnation) -> bool {
         self.transfers.get(&incarnation).is_none_or(|log| log.unacked.is_empty())
     }

@@ -6,7 +6,6 @@ use crate::{HostedTool, MediaInput, NanoUsd};
 impl Price {
     /// This price with the rates, tiers and fees that it leaves out taken from `listed`. Token rates change in proportion to
     /// `input` or `output`. A version that is free, or that `kept` has, stays as it is.
-    #[must_use]
     pub fn completed(&self, listed: &Self, kept: Option<&Self>) -> Self {
         let is_final = |version: &PriceVersion| {
             version.rates == Rates::default() || kept.is_some_and(|kept| kept.versions.contains(version))

@@ -54,7 +54,6 @@ impl StreamTranscoder {
     /// Creates a transcoder for the response to a streaming call; `limit` is the maximum event size in bytes. Returns
     /// `None` if the response is non-streaming: the API has no streams, or its streams are not JSON and the response is
     /// `labelled_json`.
-    #[must_use]
     pub fn new(
         adapter: &ApiAdapter,
         labelled_json: bool,
@@ -109,13 +108,11 @@ impl StreamTranscoder {
     }
 
     /// Switches to speech output: raw audio bytes instead of chunks.
-    #[must_use]
     pub fn into_audio(self) -> Self {
         Self { audio: Some(Base64Decoder::default()), ..self }
     }
 
     /// Whether the API reported a stop reason and no error occurred.
-    #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.builder.is_stopped() && self.fault.is_none()
     }
@@ -147,25 +144,21 @@ impl StreamTranscoder {
     }
 
     /// Returns the usage of an incomplete stream: the latest report plus one token per byte written since.
-    #[must_use]
     pub fn usage(&self) -> Option<base::Usage> {
         self.tally.usage(false).map(|usage| usage.to_billable())
     }
 
     /// The counters in the upstream's usage that no reader knows.
-    #[must_use]
     pub const fn unknown_counters(&self) -> &UnknownCounters {
         &self.unknown_counters
     }
 
     /// Bytes of text after the latest report, each of which [`Self::usage`] counts as a token.
-    #[must_use]
     pub const fn unreported_bytes(&self) -> u64 {
         self.tally.unreported(false)
     }
 
     /// Returns the error that stopped the stream.
-    #[must_use]
     pub const fn fault(&self) -> Option<&StreamReadError> {
         self.fault.as_ref()
     }

@@ -18,7 +18,6 @@ pub fn read_token_count(body: &[u8]) -> Result<u64, BadResponseError> {
 }
 
 /// Writes a token count for a client.
-#[must_use]
 pub fn write_token_count(tokens: u64) -> Vec<u8> {
     json!({"input_tokens": tokens}).to_string().into_bytes()
 }

@@ -8,7 +8,6 @@ use crate::openai::{self, UpstreamError};
 
 /// Parses an error body or the payload of an `error` event; `None` if it is not an error. [`UpstreamError::error_code`]
 /// recognizes this API's error types.
-#[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     openai::upstream_error(body)
 }
@@ -31,7 +30,6 @@ struct AnthropicErrorDetail<'a> {
 }
 
 /// Builds an error body for the client.
-#[must_use]
 pub fn error_body(code: Code, message: &str, param: Option<&str>) -> Bytes {
     let message = client_message(code, message);
     let inner = AnthropicErrorDetail { r#type: kind(code), message: &message, code: code.as_str(), param };
@@ -41,7 +39,6 @@ pub fn error_body(code: Code, message: &str, param: Option<&str>) -> Bytes {
 
 /// Builds the event that ends a failed stream. No `message_stop` follows, because that would mark the response as
 /// complete.
-#[must_use]
 pub fn error_event(code: Code, message: &str) -> Bytes {
     let body = error_body(code, message, None);
     [&b"event: error\ndata: "[..], &body, b"\n\n"].concat().into()

@@ -9,7 +9,6 @@ use crate::ListedModel;
 const CREATED: &str = "1970-01-01T00:00:00Z";
 
 /// Writes the full model list as a single page.
-#[must_use]
 pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
     let data: Vec<_> = models.iter().map(entry).collect();
     let [first, last] = [models.first(), models.last()].map(|model| model.map(|model| model.name));
@@ -17,7 +16,6 @@ pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
 }
 
 /// Writes a single model.
-#[must_use]
 pub fn model(model: &ListedModel<'_>) -> Bytes {
     entry(model).to_string().into()
 }

@@ -81,7 +81,6 @@ impl AnthropicStreamReader {
     }
 
     /// Whether a stop reason was received.
-    #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.stopped
     }

@@ -90,7 +90,6 @@ fn tool_call(block: &mut ObjectReader<'_>) -> Result<ToolCall, ConversionError> 
 }
 
 /// Writes a response for a client. Only the first choice is written, since this API cannot request more.
-#[must_use]
 pub fn write_response(answer: &ChatResponse, stamp: &AnthropicResponseDefaults<'_>) -> Vec<u8> {
     let ChatResponse { id, model, created: _, choices, usage, service_tier } = answer;
     let mut body = envelope(

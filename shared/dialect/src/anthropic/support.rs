@@ -12,7 +12,6 @@ const SINGLE_CHOICE: &str =
 const NO_LOGPROBS: &str = "requests log probabilities, which this model's API does not return; remove it";
 
 /// Returns how an upstream of this API supports a feature.
-#[must_use]
 pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     match feature {
         ApiFeature::Prefill
@@ -67,7 +66,6 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
 }
 
 /// Returns a feature's field path in a client's request; empty if this API has no such field.
-#[must_use]
 pub const fn field_path(feature: ApiFeature) -> &'static str {
     match feature {
         ApiFeature::SystemMidway | ApiFeature::Prefill => "messages[].role",

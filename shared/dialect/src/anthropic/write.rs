@@ -36,7 +36,6 @@ pub enum ThinkingMode {
 
 impl ThinkingMode {
     /// Returns the mode for a fitted call. A model that has both keeps the call's budget.
-    #[must_use]
     pub fn of(call: &ChatCall) -> Self {
         let keeps_budget = matches!(call.thinking, Some(ReasoningConfig::Budget(_)))
             && call.traits.accepts_reasoning(ReasoningControl::Budget);

@@ -33,7 +33,6 @@ pub struct AnthropicStreamWriter {
 
 impl AnthropicStreamWriter {
     /// Creates a writer for one stream.
-    #[must_use]
     pub fn new(stamp: &AnthropicResponseDefaults<'_>) -> Self {
         Self {
             id: stamp.id.to_owned(),

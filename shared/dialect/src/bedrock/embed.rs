@@ -45,14 +45,12 @@ pub(crate) fn write_embed(embed: &EmbeddingsCall, texts: &[Value]) -> Result<Val
 }
 
 /// The requests in the body of an embeddings call to Bedrock or Vertex AI; `None` if it is a single one.
-#[must_use]
 pub fn split_embeddings_call(body: &Bytes) -> Option<Vec<Bytes>> {
     let requests = json::elements(body)?;
     Some(requests.iter().map(|request| body.slice_ref(request.as_bytes())).collect())
 }
 
 /// Joins their responses, which are in the format of `api`.
-#[must_use]
 pub fn join_embeddings(api: UpstreamApi, responses: &[Bytes]) -> Option<Bytes> {
     let (first, others) = responses.split_first()?;
     let mut all = api.read_embeddings(first).ok()?;

@@ -68,13 +68,11 @@ impl ResponseAssembler {
     }
 
     /// Whether the end event was received.
-    #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.ended
     }
 
     /// Returns the response so far. Choices that never started are omitted.
-    #[must_use]
     pub fn response(self) -> ChatResponse {
         let finish_choice = |partial: PartialChoice| {
             let parts = partial.parts.into_values().map(|(part, _open)| part).collect();

@@ -25,7 +25,6 @@ enum Storage {
 
 impl JsonPath {
     /// Returns the path as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         match &self.0 {
             Storage::Inline { len, bytes } => {

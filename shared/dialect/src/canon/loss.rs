@@ -182,7 +182,6 @@ pub struct ConversionError {
 
 impl ConversionError {
     /// Creates an error for the field `param`.
-    #[must_use]
     pub fn new(param: impl Into<String>, message: impl Into<String>) -> Self {
         Self { param: param.into(), message: message.into() }
     }
@@ -225,31 +224,26 @@ pub struct LossReport {
 
 impl LossReport {
     /// Creates an empty report for a client API with these field paths.
-    #[must_use]
     pub const fn new(fields: FieldPaths) -> Self {
         Self { fields, listed: Vec::new(), unlisted: 0 }
     }
 
     /// Returns a feature's field path in the client's API; empty if that API has no such field.
-    #[must_use]
     pub fn field_path(&self, feature: ApiFeature) -> &'static str {
         (self.fields)(feature)
     }
 
     /// Returns the listed losses, in the order encountered.
-    #[must_use]
     pub fn listed(&self) -> &[FieldLoss] {
         &self.listed
     }
 
     /// Returns the number of losses beyond those listed.
-    #[must_use]
     pub const fn unlisted(&self) -> usize {
         self.unlisted
     }
 
     /// Whether nothing was lost.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.listed.is_empty()
     }

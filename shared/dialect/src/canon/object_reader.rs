@@ -74,7 +74,6 @@ impl<'a> ObjectReader<'a> {
     }
 
     /// Returns the path of a field.
-    #[must_use]
     pub fn path(&self, name: &str) -> String {
         self.field_path(name).into()
     }
@@ -86,7 +85,6 @@ impl<'a> ObjectReader<'a> {
     }
 
     /// Returns the path of the object itself.
-    #[must_use]
     pub fn own_path(&self) -> &str {
         self.path.as_str()
     }
@@ -97,7 +95,6 @@ impl<'a> ObjectReader<'a> {
     }
 
     /// Whether a field is present and not null.
-    #[must_use]
     #[inline]
     pub fn has(&self, name: &str) -> bool {
         self.remaining.get(name).is_some_and(|value| !value.is_null())
@@ -240,7 +237,6 @@ impl<'a> ObjectReader<'a> {
     }
 
     /// Returns the unread fields unchanged.
-    #[must_use]
     pub fn into_remaining(self) -> Map<String, Value> {
         self.remaining.into()
     }

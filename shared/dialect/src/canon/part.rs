@@ -41,7 +41,6 @@ pub enum ContentPart {
 
 impl ContentPart {
     /// Creates a text part without a cache breakpoint.
-    #[must_use]
     pub fn text(text: impl Into<String>) -> Self {
         Self::Text { text: text.into(), cache: false }
     }

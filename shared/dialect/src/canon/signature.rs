@@ -16,13 +16,11 @@ pub const OPENAI: &str = "openai";
 pub(crate) const TAG_PREFIX: &str = "by:";
 
 /// Returns `value` tagged with the family that issued it.
-#[must_use]
 pub fn tag(family: &str, value: &str) -> String {
     format!("{TAG_PREFIX}{family}:{value}")
 }
 
 /// Returns the family that a signature names, if any, and the value as that family issued it.
-#[must_use]
 pub fn untag(signature: &str) -> (Option<&str>, &str) {
     match signature.strip_prefix(TAG_PREFIX).and_then(|rest| rest.split_once(':')) {
         Some((family, value)) => (Some(family), value),
@@ -31,13 +29,11 @@ pub fn untag(signature: &str) -> (Option<&str>, &str) {
 }
 
 /// Returns the signature that stands for a reasoning item of the Responses API, which needs its id back too.
-#[must_use]
 pub fn join_item(id: &str, encrypted_content: &str) -> String {
     format!("{id} {encrypted_content}")
 }
 
 /// Returns the id and the encrypted content of a reasoning item. The id is empty if the signature has none.
-#[must_use]
 pub fn split_item(signature: &str) -> (&str, &str) {
     signature.split_once(' ').unwrap_or(("", signature))
 }

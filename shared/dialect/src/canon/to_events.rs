@@ -3,7 +3,6 @@
 use super::{ChatChoice, ChatEvent, ChatResponse, ContentPart, PartDelta, PartStart};
 
 /// Returns the events that would have streamed this response. Tool results, which no stream carries, are omitted.
-#[must_use]
 pub fn response_to_events(answer: &ChatResponse) -> Vec<ChatEvent> {
     let start =
         ChatEvent::Start { id: answer.id.clone(), model: answer.model.clone(), created: answer.created };

@@ -40,13 +40,11 @@ pub struct ReportedUsage {
 
 impl ReportedUsage {
     /// Returns input plus output tokens.
-    #[must_use]
     pub const fn total(&self) -> u64 {
         self.input.saturating_add(self.output)
     }
 
     /// Converts to billable usage, clamping each part to its total.
-    #[must_use]
     pub fn to_billable(&self) -> base::Usage {
         let part = |count: Option<u64>, of: u64| Tokens(count.unwrap_or(0).min(of));
         let Self { input, cached, cache_written, input_audio, output, thinking, output_audio, .. } = *self;

@@ -29,7 +29,6 @@ pub(super) fn fit(call: &mut ChatCall, target: FitTarget<'_>, losses: &mut LossR
 }
 
 /// Whether a chat completion request has an output schema for a model that takes only `json_object`.
-#[must_use]
 pub fn has_unaccepted_schema(body: &IndexedJson, traits: &ModelTraits) -> bool {
     let kind = || body.get("response_format")?.get("type")?.string();
     !accepts(traits, OutputFormat::JsonSchema)

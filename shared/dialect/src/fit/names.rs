@@ -129,7 +129,6 @@ pub struct ReplacedNames {
 
 impl ReplacedNames {
     /// Whether nothing was replaced.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.originals.is_empty()
     }
@@ -197,7 +196,6 @@ impl ReplacedNames {
 
     /// Restores every JSON string that equals a replacement, in a body or in complete events of any API. Replacements
     /// contain nothing that JSON escapes.
-    #[must_use]
     pub fn restore_json(&self, json: &Bytes) -> Bytes {
         if self.is_empty() {
             return json.clone();

@@ -70,7 +70,6 @@ impl CharacterJoiner {
     }
 
     /// Whether a half is left in what `event` ends: the choice with its index, or else the whole response.
-    #[must_use]
     pub fn is_incomplete_at(&self, event: &[u8]) -> bool {
         if self.halves.is_empty() {
             return false;

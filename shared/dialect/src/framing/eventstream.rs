@@ -37,7 +37,6 @@ pub struct AwsEventStreamSplitter {
 
 impl AwsEventStreamSplitter {
     /// Creates a splitter; `limit` is the maximum message size in bytes.
-    #[must_use]
     pub fn new(limit: usize) -> Self {
         Self { carry: BytesMut::new(), limit }
     }

@@ -12,7 +12,6 @@ pub struct LineSplitter {
 
 impl LineSplitter {
     /// Creates a splitter; `limit` is the maximum line length in bytes.
-    #[must_use]
     pub const fn new(limit: usize) -> Self {
         Self { carry: Vec::new(), limit }
     }
@@ -37,7 +36,6 @@ impl LineSplitter {
 }
 
 /// Writes JSON as one terminated line. A line break in JSON can only be whitespace, so it is replaced by a space.
-#[must_use]
 pub fn line(json: &[u8]) -> bytes::Bytes {
     json.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }).chain(*b"\n").collect()
 }

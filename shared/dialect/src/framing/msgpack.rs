@@ -9,13 +9,11 @@ use serde_json::Value;
 pub const MEDIA_TYPE: &str = "application/msgpack";
 
 /// Encodes JSON as MessagePack; `None` if `json` is invalid.
-#[must_use]
 pub fn from_json(json: &[u8]) -> Option<Bytes> {
     rmp_serde::to_vec(&serde_json::from_slice::<Value>(json).ok()?).ok().map(Bytes::from)
 }
 
 /// Decodes to single-line JSON; `None` unless `packed` is exactly one value.
-#[must_use]
 pub fn to_json(packed: &[u8]) -> Option<Bytes> {
     let mut reader = rmp_serde::Deserializer::new(packed);
     reader.set_max_depth(MAX_DEPTH);

@@ -51,7 +51,6 @@ enum MultipartState {
 
 impl MultipartParser {
     /// Creates a parser for a body with this `Content-Type`; `None` unless it is a form with a boundary.
-    #[must_use]
     pub fn new(content_type: &str) -> Option<Self> {
         let boundary = parameter(content_type, "multipart/form-data", "boundary")
             .filter(|text| (1..=200).contains(&text.len()))?;
@@ -92,7 +91,6 @@ impl MultipartParser {
     }
 
     /// Whether the closing boundary was read.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         self.state == MultipartState::Ended
     }
@@ -116,7 +114,6 @@ impl MultipartParser {
 
 impl PartHeader {
     /// Writes the boundary and headers that precede the part's content. `first` marks the form's first part.
-    #[must_use]
     pub fn write(&self, boundary: &str, first: bool) -> Bytes {
         let filename =
             self.filename.as_ref().map(|name| format!("; filename=\"{name}\"")).unwrap_or_default();
@@ -164,7 +161,6 @@ impl PartHeader {
 }
 
 /// Returns the delimiter that follows the last part.
-#[must_use]
 pub fn closing_boundary(boundary: &str) -> Bytes {
     format!("\r\n--{boundary}--\r\n").into()
 }

@@ -36,7 +36,6 @@ pub struct PrefixedSplitter {
 
 impl LengthPrefix {
     /// Encodes the prefix for a message of `len` bytes, which must be below 4 GiB.
-    #[must_use]
     pub fn encode(self, len: u64) -> Vec<u8> {
         let all @ [.., a, b, c, d] = len.to_be_bytes();
         match self {
@@ -47,7 +46,6 @@ impl LengthPrefix {
     }
 
     /// Returns the prefix followed by the message.
-    #[must_use]
     pub fn frame(self, payload: &[u8]) -> Bytes {
         [&self.encode(payload.len() as u64), payload].concat().into()
     }
@@ -55,7 +53,6 @@ impl LengthPrefix {
 
 impl PrefixedSplitter {
     /// Creates a splitter; `limit` is the maximum message size in bytes.
-    #[must_use]
     pub fn new(prefix: LengthPrefix, limit: usize) -> Self {
         Self { prefix, limit, buffer: BytesMut::new() }
     }
@@ -89,7 +86,6 @@ impl PrefixedSplitter {
     }
 
     /// Whether no partial frame is buffered.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }

@@ -224,7 +224,6 @@ pub fn read_embeddings(body: &[u8]) -> Result<EmbeddingsResponse, BadResponseErr
 }
 
 /// Writes the client response for either method.
-#[must_use]
 pub fn write_embeddings(embeddings: &EmbeddingsResponse, batch: EmbedMethod) -> Vec<u8> {
     let EmbeddingsResponse { model: _, vectors, input_tokens } = embeddings;
     let mut values = vectors.iter().map(|vector| json!({"values": vector}));

@@ -16,7 +16,6 @@ const BAD_REQUEST: &str = "type.googleapis.com/google.rpc.BadRequest";
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(86_400);
 
 /// Parses an error body; `None` if it is not one. Streams without `alt=sse` wrap errors in an array.
-#[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     let Some(error) = error(body) else { return crate::openai::upstream_error(body) };
     let text = |name: &str| error.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -31,7 +30,6 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
 }
 
 /// Returns the retry delay in an error body.
-#[must_use]
 pub fn retry_after(body: &[u8]) -> Option<Duration> {
     let error = error(body)?;
     let delay = detail(&error, RETRY_INFO)?.get("retryDelay")?.as_str()?;
@@ -55,7 +53,6 @@ fn detail<'a>(error: &'a Value, kind: &str) -> Option<&'a Value> {
 }
 
 /// Builds an error body for the client. `param` is the offending field and `retry` the retry delay.
-#[must_use]
 pub fn error_body(code: Code, message: &str, param: Option<&str>, retry: Option<Duration>) -> Bytes {
     let reason = code.as_str().to_ascii_uppercase();
     let mut details = vec![json!({"@type": ERROR_INFO, "reason": reason, "domain": "portolan"})];

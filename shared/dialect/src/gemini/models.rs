@@ -6,14 +6,12 @@ use serde_json::{Value, json};
 use crate::ListedModel;
 
 /// Writes the full model list as a single page.
-#[must_use]
 pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
     let models: Vec<_> = models.iter().map(entry).collect();
     json!({"models": models}).to_string().into()
 }
 
 /// Writes a single model.
-#[must_use]
 pub fn model(model: &ListedModel<'_>) -> Bytes {
     entry(model).to_string().into()
 }

@@ -29,7 +29,6 @@ pub enum ModelFamily {
 
 impl GeminiModelProfile {
     /// Returns the profile of a model with these traits.
-    #[must_use]
     pub fn of(traits: &ModelTraits) -> Self {
         let has_levels = traits.accepts_reasoning(ReasoningControl::Effort);
         Self {

@@ -105,7 +105,6 @@ impl GeminiStreamReader {
     }
 
     /// Whether every choice so far has a finish reason.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         !self.choices.is_empty() && self.choices.values().all(|choice| choice.reason.is_some())
     }

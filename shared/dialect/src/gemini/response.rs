@@ -88,7 +88,6 @@ fn parts(steps: Vec<PartUpdate>, mut ids: ToolCallIdGenerator) -> Vec<ContentPar
 }
 
 /// Writes a non-streaming response for a client.
-#[must_use]
 pub fn write_response(answer: &ChatResponse, stamp: &GeminiResponseDefaults<'_>) -> Vec<u8> {
     let ChatResponse { id, model, created: _, choices, usage, service_tier: _ } = answer;
     let candidates = (0_u32..).zip(choices).map(|(index, choice)| candidate(index, choice));

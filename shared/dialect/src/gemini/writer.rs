@@ -62,7 +62,6 @@ struct PendingToolCall {
 
 impl GeminiStreamWriter {
     /// Creates a writer for one stream.
-    #[must_use]
     pub fn new(stamp: &GeminiResponseDefaults<'_>, framing: ResponseFraming) -> Self {
         Self {
             framing,

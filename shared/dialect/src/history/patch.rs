@@ -25,7 +25,6 @@ pub use rejected::without_reasoning;
 
 /// Returns `body` without the reasoning of other families, with what the target requires in its place, with its history
 /// repaired, and with automatic cache marks. The target's API must be the client's.
-#[must_use]
 pub fn patch(body: &IndexedJson, target: HistoryTarget<'_>, losses: &mut LossReport) -> IndexedJson {
     let mut editor = JsonEditor::new(body);
     match target.client {

@@ -153,7 +153,6 @@ impl ToolLoop {
 }
 
 /// Whether a fitted call continues a tool loop that lacks the thinking block which Claude requires with a budget.
-#[must_use]
 pub fn continues_without_thinking(call: &ChatCall) -> bool {
     let mut state = ToolLoop::default();
     for turn in &call.turns {

@@ -66,7 +66,6 @@ pub struct RefusalText(String);
 
 impl RefusalText {
     /// Takes the error's message and its body, which has the code and may wrap another provider's error.
-    #[must_use]
     pub fn new(message: &str, body: &[u8]) -> Self {
         let start = |text: &[u8]| {
             String::from_utf8_lossy(text.get(..MAX_MATCHED_BYTES).unwrap_or(text)).to_lowercase()
@@ -75,25 +74,21 @@ impl RefusalText {
     }
 
     /// Whether the upstream cannot verify or find earlier reasoning.
-    #[must_use]
     pub fn rejects_reasoning(&self) -> bool {
         self.matches(REASONING)
     }
 
     /// Whether the account or the model may not give summaries of its reasoning.
-    #[must_use]
     pub fn rejects_summary(&self) -> bool {
         self.matches(&[&["reasoning.summary"], &["reasoning summaries"]])
     }
 
     /// Whether the upstream does not have the response that `previous_response_id` names, or cannot continue it.
-    #[must_use]
     pub fn lacks_previous_response(&self) -> bool {
         self.matches(PREVIOUS_RESPONSE)
     }
 
     /// Whether an unknown `field` may be the cause: the error names it, or no cause that is recognised here.
-    #[must_use]
     pub fn may_concern(&self, field: &str) -> bool {
         let has_other_cause = self.rejects_reasoning()
             || self.rejects_summary()
@@ -103,7 +98,6 @@ impl RefusalText {
     }
 
     /// Whether the upstream finds the output cap `cap` too large, alone or beside the input.
-    #[must_use]
     pub fn rejects_cap(&self, cap: u64) -> bool {
         let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| self.0.contains(phrase));
         // Such an error finds the cap too small for another field.
@@ -115,13 +109,11 @@ impl RefusalText {
     }
 
     /// The context that the error states.
-    #[must_use]
     pub fn context(&self) -> Option<u64> {
         numbers(self.after(&CONTEXT_LIMITS)?).next()
     }
 
     /// A cap below the refused `cap` that fits by the error's figures. It leaves a token, because some limits are exclusive.
-    #[must_use]
     pub fn fitting_cap(&self, cap: u64) -> Option<u64> {
         let room = if let Some(context) = self.context() {
             // vLLM stops counting at the first token that does not fit.

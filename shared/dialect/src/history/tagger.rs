@@ -41,7 +41,6 @@ struct PendingReasoning {
 
 impl ResponseTagger {
     /// Creates a tagger for one response of `target`.
-    #[must_use]
     pub fn new(target: HistoryTarget<'_>) -> Self {
         let issuer = target.issuer();
         let carrier = match target.client {

@@ -71,7 +71,6 @@ pub fn read(side: InferDirection, body: &Bytes) -> Result<InferMessage, Conversi
 }
 
 /// Encodes a message as a list of buffers, which share the tensors' data.
-#[must_use]
 pub fn write(side: InferDirection, message: &InferMessage) -> Vec<Bytes> {
     write_start(side, message, 0)
 }
@@ -111,7 +110,6 @@ pub(super) fn write_start(side: InferDirection, message: &InferMessage, followin
 
 /// Returns the bytes to append to a request to address it to the model `name` and, for a `stream`, to request a final
 /// response.
-#[must_use]
 pub fn model_override(name: &str, stream: bool) -> Bytes {
     let (model, version) = split_name(name);
     let parameters =
@@ -122,7 +120,6 @@ pub fn model_override(name: &str, stream: bool) -> Bytes {
 }
 
 /// Builds the final stream message for the request `id`: its only `response`, or an `error`.
-#[must_use]
 pub fn final_message(id: &str, response: &[u8], error: String) -> Bytes {
     let mark = InferHeader {
         id: Some(id.to_owned()),
@@ -160,13 +157,11 @@ pub fn decode<T: prost::Message + Default>(body: &Bytes) -> Result<T, Conversion
 
 impl InferHeader {
     /// Whether a parameter is `true`.
-    #[must_use]
     pub fn flag(&self, name: &str) -> bool {
         flag(&self.parameters, name) == Some(true)
     }
 
     /// Returns the model name as the mesh writes it: `MODEL` or `MODEL:VERSION`.
-    #[must_use]
     pub fn name(&self) -> String {
         super::join_name(self.model(), self.version())
     }

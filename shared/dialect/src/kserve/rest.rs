@@ -145,7 +145,6 @@ pub fn write_response(response: &InferMessage, request: &InferMessage) -> Result
 
 impl RestBody {
     /// Returns the `Content-Type`.
-    #[must_use]
     pub const fn media_type(&self) -> &'static str {
         if self.json_length.is_some() { "application/octet-stream" } else { "application/json" }
     }

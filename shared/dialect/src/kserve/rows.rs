@@ -11,7 +11,6 @@ const SHARED_PARAMETER: &str = "content_type";
 
 impl InferMessage {
     /// The first dimension that all tensors share; `None` if the request cannot be joined with others.
-    #[must_use]
     pub fn rows(&self) -> Option<usize> {
         let rows = *self.tensors.first()?.shape.first()?;
         let is_joinable = self.tensors.iter().all(|tensor| tensor.shape.first() == Some(&rows))
@@ -20,7 +19,6 @@ impl InferMessage {
     }
 
     /// The request without its id, its rows and its choice of encoding. Requests can be joined if these are equal.
-    #[must_use]
     pub fn without_rows(&self) -> Self {
         let mut empty = Self { id: String::new(), ..self.clone().without_rest_params() };
         empty.tensors.sort_by(|a, b| a.name.cmp(&b.name));
@@ -32,7 +30,6 @@ impl InferMessage {
     }
 
     /// Appends the rows of `requests` to their common form [without rows](Self::without_rows).
-    #[must_use]
     pub fn with_rows_of(mut self, requests: &[&Self]) -> Option<Self> {
         for joined in &mut self.tensors {
             let mut data = Vec::new();
@@ -48,7 +45,6 @@ impl InferMessage {
     }
 
     /// Splits the response to the joined `requests`. Returns `None` unless every output has exactly their rows.
-    #[must_use]
     pub fn split_rows(mut self, requests: &[&Self]) -> Option<Vec<Self>> {
         let mut remaining = std::mem::take(&mut self.tensors);
         for parameters in

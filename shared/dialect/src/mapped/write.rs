@@ -147,7 +147,6 @@ pub fn write_fields(
 
 /// Returns an upper bound on the bytes, and hence tokens, that a mapping's templates add to a call with this many
 /// `messages`.
-#[must_use]
 pub fn template_overhead_bytes(mapping: &Mapping, messages: usize) -> u64 {
     let role = mapping.roles.values().map(String::len).max().unwrap_or_default();
     let each = mapping.message.len().max(mapping.turn.len()).saturating_add(role);

@@ -35,7 +35,6 @@ pub struct AudioInput {
 
 impl AudioInput {
     /// Measures one audio file of size `bytes` from its first bytes, `head`.
-    #[must_use]
     pub fn from_file(head: &[u8], bytes: u64) -> Self {
         let one = Self { parts: 1, ..Self::default() };
         match bytes_per_s(head) {
@@ -57,7 +56,6 @@ impl AudioInput {
     }
 
     /// One recording whose duration has been measured.
-    #[must_use]
     pub fn lasting(ms: u64) -> Self {
         Self { parts: 1, known_ms: ms.next_multiple_of(BILLING_UNIT_MS), ..Self::default() }
     }
@@ -69,14 +67,12 @@ impl AudioInput {
     }
 
     /// The audio as it is charged if its upstream reports no usage: by its stated duration, or else by its bound.
-    #[must_use]
     pub fn likely(self) -> Self {
         self.stated_ms.map_or(self, |known_ms| Self { parts: 1, known_ms, ..Self::default() })
     }
 
     /// Returns an upper bound on the total duration, assuming at least `min_kbps` kbit/s for audio of unknown rate.
     /// `None` if there is no bound.
-    #[must_use]
     pub fn max_duration_ms(&self, min_kbps: Option<u32>) -> Option<u64> {
         if self.has_unknown {
             return None;

@@ -78,7 +78,6 @@ fn one_input(one: Value) -> Option<EmbedInput> {
 }
 
 /// Writes an upstream request.
-#[must_use]
 pub fn write_embeddings_call(embed: &EmbeddingsCall, losses: &mut LossReport) -> Vec<u8> {
     let EmbeddingsCall { model, inputs, dimensions, task, user } = embed;
     let mut body = Map::new();
@@ -155,7 +154,6 @@ fn vector(encoded: EncodedVector) -> Option<Vec<f32>> {
 }
 
 /// Writes a response for a client. `model` is the requested name, used if the upstream gave none.
-#[must_use]
 pub fn write_embeddings(embeddings: &EmbeddingsResponse, encoding: VectorEncoding, model: &str) -> Vec<u8> {
     let EmbeddingsResponse { model: named, vectors, input_tokens } = embeddings;
     let data = vectors.iter().enumerate().map(|(index, vector)| {

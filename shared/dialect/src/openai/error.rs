@@ -22,7 +22,6 @@ pub struct UpstreamError {
 }
 
 /// Parses an error body in the format of OpenAI or a compatible server; `None` if it is not one.
-#[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     let root: Value = serde_json::from_slice(body).ok()?;
     let inner = match root.get("error") {
@@ -66,7 +65,6 @@ struct OpenaiErrorDetail<'a> {
 }
 
 /// Builds an error body for the client.
-#[must_use]
 pub fn error_body(code: Code, message: &str, param: Option<&str>) -> Bytes {
     let body = OpenaiErrorBody {
         error: OpenaiErrorDetail { message, r#type: kind(code), param, code: client_code(code) },
@@ -76,7 +74,6 @@ pub fn error_body(code: Code, message: &str, param: Option<&str>) -> Bytes {
 }
 
 /// Builds the event that ends a failed stream. No `[DONE]` follows, because that would mark the response as complete.
-#[must_use]
 pub fn error_event(code: Code, message: &str) -> Bytes {
     let body = error_body(code, message, None);
     [&b"data: "[..], &body, b"\n\n"].concat().into()

@@ -86,7 +86,6 @@ impl InputSize {
     }
 
     /// The part of [`Self::token_bound`] for everything but media.
-    #[must_use]
     pub fn text_bound(&self, counted: CountedInput) -> Tokens {
         let rest = to_u64(self.bytes.saturating_sub(counted.bytes).saturating_sub(self.media_bytes));
         // Pretty-printing makes JSON at most about twice as long.

@@ -13,7 +13,6 @@ const CONTEXT_FIELDS: [&str; 3] = ["context_window", "context_length", "max_mode
 const OUTPUT_FIELDS: [&str; 2] = ["max_completion_tokens", "max_output_tokens"];
 
 /// Writes the full model list, and `for_codex` also the list that Codex reads.
-#[must_use]
 pub fn models_list(models: &[ListedModel<'_>], for_codex: bool) -> Bytes {
     let data: Vec<_> = models.iter().map(entry).collect();
     let mut list = json!({"object": "list", "data": data});
@@ -24,7 +23,6 @@ pub fn models_list(models: &[ListedModel<'_>], for_codex: bool) -> Bytes {
 }
 
 /// Writes a single model.
-#[must_use]
 pub fn model(model: &ListedModel<'_>) -> Bytes {
     entry(model).to_string().into()
 }

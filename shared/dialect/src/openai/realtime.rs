@@ -62,7 +62,6 @@ struct RealtimeEvent {
 impl RealtimeSession {
     /// Creates a session. `random` must be unguessable by the client; `tokens_per_s` is the token count of one
     /// transcribed second.
-    #[must_use]
     pub fn new(random: u64, tokens_per_s: Option<u32>) -> Self {
         Self {
             request_marker: format!("event_{random:016x}"),
@@ -108,7 +107,6 @@ impl RealtimeSession {
     }
 
     /// Whether [`Self::next_request`] has one.
-    #[must_use]
     pub fn has_next_request(&self) -> bool {
         !self.is_busy() && !self.queued.is_empty()
     }
@@ -181,19 +179,16 @@ impl RealtimeSession {
     }
 
     /// Whether a response is pending or active.
-    #[must_use]
     pub const fn is_busy(&self) -> bool {
         self.pending_request.is_some() || !self.active.is_empty()
     }
 
     /// Whether a response or transcription is in progress and not yet billed.
-    #[must_use]
     pub fn has_unbilled_work(&self) -> bool {
         self.is_busy() || !self.transcribing.is_empty()
     }
 
     /// Returns the event that cancels the active response, which then reports its usage.
-    #[must_use]
     pub fn cancel(&self) -> Option<Bytes> {
         self.active.first().map(|id| json!({"type": "response.cancel", "response_id": id}).to_string().into())
     }
@@ -217,7 +212,6 @@ fn without_model(update: &[u8]) -> Option<Bytes> {
 }
 
 /// Builds an event for a gateway error.
-#[must_use]
 pub fn error(code: Code, message: &str) -> Bytes {
     [&br#"{"type":"error","#[..], &super::error_body(code, message, None).slice(1..)].concat().into()
 }

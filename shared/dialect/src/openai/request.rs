@@ -216,7 +216,6 @@ pub fn scan_embeddings(json: &IndexedJson) -> Result<ScannedRequest, BadRequestE
 
 impl ScannedRequest {
     /// The settings of a request of another API, whose streams always report usage. The result cannot patch a body.
-    #[must_use]
     pub fn of_settings(model: &str, stream: bool, cap: Option<u64>, choices: u32) -> Self {
         let model = model.to_owned();
         let cap = cap.map(Tokens);
@@ -225,7 +224,6 @@ impl ScannedRequest {
     }
 
     /// Applies `patch` to `body`, which must be the scanned body. All other bytes are preserved.
-    #[must_use]
     pub fn patch(&self, body: &Bytes, patch: &RequestPatch<'_>) -> Bytes {
         let mut edits = Edits::default();
         self.add_patch(body, patch, &mut edits);

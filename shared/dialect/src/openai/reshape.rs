@@ -12,14 +12,12 @@ const INCREMENTAL_FIELDS: [&str; 7] =
 
 /// Whether a body is an event stream, regardless of its label. Only the start is examined, so JSON that mentions events
 /// is not mistaken for one.
-#[must_use]
 pub fn is_stream(body: &[u8]) -> bool {
     let body = body.trim_ascii_start();
     [&b"data:"[..], b"event:", b"id:", b"retry:", b":"].iter().any(|start| body.starts_with(start))
 }
 
 /// Merges a stream of chat chunks into one response; `None` if the stream is empty, incomplete or holds an error.
-#[must_use]
 pub fn stream_to_response(stream: &[u8]) -> Option<Bytes> {
     let mut payloads = Vec::new();
     let mut splitter = SseSplitter::new(stream.len());
@@ -51,7 +49,6 @@ pub fn stream_to_response(stream: &[u8]) -> Option<Bytes> {
 }
 
 /// Converts a response to a stream of chat chunks, with usage only if `with_usage`; `None` if the body is invalid.
-#[must_use]
 pub fn response_to_stream(body: &[u8], with_usage: bool) -> Option<Bytes> {
     let mut chunk: Value = serde_json::from_slice(body).ok()?;
     let members = chunk.as_object_mut()?;

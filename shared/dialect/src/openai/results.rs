@@ -63,7 +63,6 @@ pub fn check(
 
 /// Gives `results` with `relevance_score` to a ranking that is in `data`, as at Fireworks, or is a bare list with `score`,
 /// as at `SGLang`. Returns `None` for any other body.
-#[must_use]
 pub fn normalize_ranking(body: &[u8]) -> Option<Bytes> {
     if json::RawObject::parse(body).is_some_and(|members| members.get("results").is_some()) {
         return None;
@@ -89,13 +88,11 @@ pub fn normalize_ranking(body: &[u8]) -> Option<Bytes> {
 }
 
 /// Whether a body of this media type may be audio.
-#[must_use]
 pub fn may_be_audio(media_type: &str) -> bool {
     !media_type.starts_with("text/") && !media_type.contains("json")
 }
 
 /// Converts a non-streaming response to the stream that the client requested.
-#[must_use]
 pub fn response_to_stream(operation: Operation, body: &[u8], with_usage: bool) -> Bytes {
     let mut response: Value = serde_json::from_slice(body).ok().filter(Value::is_object).unwrap_or_default();
     let usage = response.get("usage").cloned().unwrap_or_default();

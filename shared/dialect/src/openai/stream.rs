@@ -51,37 +51,31 @@ pub struct ChatChunkMeter {
 
 impl ChatChunkMeter {
     /// Creates a meter. Set `hide_usage` if the gateway requested usage and the client did not.
-    #[must_use]
     pub const fn new(hide_usage: bool) -> Self {
         Self { hide_usage, usage: None, started: false, finished: false, done: false, fault: None }
     }
 
     /// Returns the upstream's latest usage report.
-    #[must_use]
     pub const fn usage(&self) -> Option<Usage> {
         self.usage
     }
 
     /// Whether a chunk with a choice was received.
-    #[must_use]
     pub const fn started(&self) -> bool {
         self.started
     }
 
     /// Whether the response is complete. Only a finish reason or the end marker proves that.
-    #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.started && (self.finished || self.done)
     }
 
     /// Whether the end marker was received.
-    #[must_use]
     pub const fn done(&self) -> bool {
         self.done
     }
 
     /// Returns the error that stopped the stream.
-    #[must_use]
     pub const fn fault(&self) -> Option<&StreamReadError> {
         self.fault.as_ref()
     }
@@ -284,7 +278,6 @@ fn without_usage(payload: &[u8], value: Range<usize>) -> Bytes {
 }
 
 /// Whether these complete events end with `[DONE]`, the last event of a stream.
-#[must_use]
 pub fn ends_with_done(events: &[u8]) -> bool {
     json::framing::sse::ends_event(events) && events.trim_ascii_end().ends_with(b"data: [DONE]")
 }

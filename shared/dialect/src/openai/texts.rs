@@ -33,14 +33,12 @@ pub struct InputText<'a> {
 
 impl<'a> InputText<'a> {
     /// The unescaped text. `None` if it has an unpaired surrogate.
-    #[must_use]
     pub fn text(&self) -> Option<Cow<'a, str>> {
         json::string::decode(self.raw)
     }
 }
 
 /// Extracts the texts of a `POST /v1/chat/completions` body. Ambiguous content is skipped, and so bounded by its bytes.
-#[must_use]
 pub fn chat_texts(json: &IndexedJson) -> InputTexts<'_> {
     let mut texts = InputTexts::default();
     view::visit(ClientApi::Openai, json, |kind, value| match kind {
@@ -54,7 +52,6 @@ pub fn chat_texts(json: &IndexedJson) -> InputTexts<'_> {
 }
 
 /// Extracts the texts of any other operation's body.
-#[must_use]
 pub fn input_texts(json: &IndexedJson) -> InputTexts<'_> {
     const INPUT_FIELDS: [&str; 12] = [
         "input",

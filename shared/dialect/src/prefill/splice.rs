@@ -55,7 +55,6 @@ pub(super) struct Seam {
 
 impl StreamSplicer {
     /// A splicer that keeps at most `max_bytes` of text.
-    #[must_use]
     pub fn new(shape: StreamShape, style: PrefillStyle, max_bytes: usize) -> Self {
         Self {
             shape,
@@ -78,7 +77,6 @@ impl StreamSplicer {
     }
 
     /// The reason why the answer so far cannot be continued.
-    #[must_use]
     pub fn obstacle(&self) -> Option<Obstacle> {
         // Chat templates move or remove reasoning that a server has left in the text.
         let has_reasoning = self.shape == StreamShape::Chat && self.answer.text.contains("<think>");
@@ -88,31 +86,26 @@ impl StreamSplicer {
     }
 
     /// Whether a later segment has not reached a finish reason or an end marker.
-    #[must_use]
     pub const fn is_unfinished(&self) -> bool {
         self.seam.is_some() && !self.answer.is_finished
     }
 
     /// The number of the current segment's text deltas that a prefill would hold. Each is at least one token.
-    #[must_use]
     pub const fn deltas(&self) -> u64 {
         self.answer.deltas
     }
 
     /// The length of the text that a prefill would hold.
-    #[must_use]
     pub fn text_bytes(&self) -> u64 {
         self.answer.text.trim_end().len() as u64
     }
 
     /// The usage that the first upstream reported before its content.
-    #[must_use]
     pub const fn prompt(&self) -> Option<Usage> {
         self.prompt
     }
 
     /// The prefill that continues the answer, whose text has used `tokens` of the output cap.
-    #[must_use]
     pub fn prefill(&self, tokens: Tokens) -> Prefill {
         Prefill { shape: self.shape, style: self.style, text: self.answer.text.trim_end().to_owned(), tokens }
     }

@@ -22,7 +22,6 @@ impl CarriedUsage {
     ///
     /// That report's input is the prompt plus the resent text. Whichever of the two is better known is subtracted to get
     /// the other, so an error moves tokens between input and output and never adds any.
-    #[must_use]
     pub fn with_report(&self, last: Usage) -> Usage {
         let difference = |known: Tokens| Some(last.input.0.saturating_sub(known.0)).filter(|rest| *rest > 0);
         if self.is_prompt_reported {
@@ -45,7 +44,6 @@ impl CarriedUsage {
     }
 
     /// The whole stream's usage, given only the output of its `last` segment.
-    #[must_use]
     pub fn with_output(&self, last: Usage) -> Usage {
         self.joined(self.usage, self.usage.output, last)
     }

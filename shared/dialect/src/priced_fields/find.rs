@@ -127,7 +127,6 @@ impl PricedFields {
     }
 
     /// The fields of a request that is always converted, which can carry only a service tier.
-    #[must_use]
     pub fn from_tier(name: &'static str, word: Option<&str>) -> Self {
         let found = word.map(|word| PricedField {
             location: FieldLocation::TopLevel(name),

@@ -20,7 +20,6 @@ const OPENAI_SEARCH_TOKENS: Tokens = Tokens(128 * 1_024);
 const OPENAI_FILE_SEARCH_TOKENS: u64 = 50 * 4_096;
 
 /// The most tokens that web searches add to one pass of `model`; `None` if its provider states no limit.
-#[must_use]
 pub fn search_result_tokens(model: &Model) -> Option<Tokens> {
     has_openai_tools(model).then_some(OPENAI_SEARCH_TOKENS)
 }

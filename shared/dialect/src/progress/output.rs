@@ -6,13 +6,11 @@ use json::tree::{self, Json};
 use super::{has, has_more_than, typed_has_content};
 
 /// Whether a whole response has text, reasoning, a tool call, a refusal or media.
-#[must_use]
 pub fn response_has_output(body: &[u8]) -> bool {
     tree::parse(body).is_ok_and(|response| has_output(&response))
 }
 
 /// The same for one complete event of a stream.
-#[must_use]
 pub fn event_has_output(event: &[u8]) -> bool {
     response_has_output(&read_event(event).data.lines().join(&b'\n'))
 }

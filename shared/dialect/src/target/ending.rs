@@ -25,7 +25,6 @@ struct Delta<'a> {
 
 impl UpstreamApi {
     /// Whether these complete events, the last received of a stream, show that the response finished.
-    #[must_use]
     pub fn has_stop_reason(self, events: &Bytes) -> bool {
         let mut meter = UpstreamStreamMeter::new(self, false);
         let mut ended = false;

@@ -41,7 +41,6 @@ struct ParsingMeter {
 impl UpstreamStreamMeter {
     /// Creates a meter. Set `hide_usage` if the gateway requested usage and the client did not, in APIs where it is
     /// optional.
-    #[must_use]
     pub fn new(target: UpstreamApi, hide_usage: bool) -> Self {
         Self(match target {
             UpstreamApi::Openai => MeterKind::Openai(openai::ChatChunkMeter::new(hide_usage)),
@@ -53,14 +52,12 @@ impl UpstreamStreamMeter {
 
     /// Creates a meter for a transcription, speech or image stream. Each reported second of audio counts as
     /// `tokens_per_s` input tokens.
-    #[must_use]
     pub fn typed(tokens_per_s: Option<u32>) -> Self {
         Self(MeterKind::Typed(typed::TypedEventMeter { tokens_per_s, ..typed::TypedEventMeter::default() }))
     }
 
     /// Returns the upstream's latest usage report. In APIs that report before the end, an incomplete response is
     /// charged one more token per byte written since.
-    #[must_use]
     pub fn usage(&self) -> Option<Usage> {
         match &self.0 {
             MeterKind::Openai(meter) => meter.usage(),
@@ -70,7 +67,6 @@ impl UpstreamStreamMeter {
     }
 
     /// Bytes of text after the latest report, each of which [`Self::usage`] counts as a token.
-    #[must_use]
     pub fn unreported_bytes(&self) -> u64 {
         match &self.0 {
             MeterKind::Openai(_) | MeterKind::Typed(_) => 0,
@@ -79,7 +75,6 @@ impl UpstreamStreamMeter {
     }
 
     /// Whether the response has started. Comments, pings and chunks without a choice do not count.
-    #[must_use]
     pub fn started(&self) -> bool {
         match &self.0 {
             MeterKind::Openai(meter) => meter.started(),
@@ -89,7 +84,6 @@ impl UpstreamStreamMeter {
     }
 
     /// Whether the response is complete. Only a stop reason or the end marker proves that.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         match &self.0 {
             MeterKind::Openai(meter) => meter.is_complete(),
@@ -99,7 +93,6 @@ impl UpstreamStreamMeter {
     }
 
     /// Whether the end marker was received.
-    #[must_use]
     pub fn done(&self) -> bool {
         match &self.0 {
             MeterKind::Openai(meter) => meter.done(),
@@ -109,7 +102,6 @@ impl UpstreamStreamMeter {
     }
 
     /// Returns the error that stopped the stream.
-    #[must_use]
     pub fn fault(&self) -> Option<&StreamReadError> {
         match &self.0 {
             MeterKind::Openai(meter) => meter.fault(),

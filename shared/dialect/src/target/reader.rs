@@ -21,7 +21,6 @@ pub enum UpstreamStreamReader {
 
 impl UpstreamStreamReader {
     /// Creates a reader for a stream of `target`.
-    #[must_use]
     pub fn new(target: UpstreamApi) -> Self {
         match target {
             UpstreamApi::Openai => Self::Openai(openai::chat::OpenaiStreamReader::default()),
@@ -63,7 +62,6 @@ impl UpstreamStreamReader {
     }
 
     /// Whether a stop reason or the end marker was received.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         match self {
             Self::Openai(reader) => reader.is_complete(),

@@ -11,7 +11,6 @@ use crate::{anthropic, gemini, openai};
 
 impl UpstreamApi {
     /// Whether a body is a stream, regardless of its label.
-    #[must_use]
     pub fn is_stream(self, body: &[u8]) -> bool {
         // A server that does not support `alt=sse` streams its responses as a JSON array.
         openai::is_stream(body) || (self == Self::Gemini && body.trim_ascii_start().starts_with(b"["))
@@ -38,7 +37,6 @@ impl UpstreamApi {
 
     /// Converts a response to a stream of the same API; `None` if the body is invalid. Where usage is optional, it is
     /// included only if `with_usage`.
-    #[must_use]
     pub fn response_to_stream(self, body: &[u8], with_usage: bool) -> Option<Bytes> {
         let mut out = Vec::new();
         match self {

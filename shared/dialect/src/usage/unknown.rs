@@ -51,7 +51,6 @@ impl UnknownCounters {
     }
 
     /// The dotted paths of the counters.
-    #[must_use]
     pub fn paths(&self) -> Vec<String> {
         self.0.clone()
     }

@@ -18,13 +18,11 @@ const MEDIA_BYTES: usize = 4_096;
 pub(super) const BILLING_LINE: &[u8] = b"x-anthropic-billing-header:";
 
 /// The seed of a tenant's chains.
-#[must_use]
 pub fn tenant_seed(tenant: &TenantId) -> u64 {
     chain_name(tenant.generation, tenant.name.as_str().as_bytes())
 }
 
 /// Describes a chat or completion request. `session` is the id from its headers, which precedes one in the body.
-#[must_use]
 pub fn describe_prompt(json: &IndexedJson, seed: u64, session: Option<u64>) -> PromptChain {
     let mut reader = PromptReader { builder: ChainBuilder::new(seed), remaining_values: MAX_VALUES };
     let root = json.root().unwrap_or(Value::ABSENT);

@@ -107,7 +107,6 @@ impl ContentKinds {
 }
 
 /// Whether a body sets a field with an effect at its provider.
-#[must_use]
 pub fn may_have_effects(body: &[u8]) -> bool {
     let Some(fields) = RawObject::parse(body) else { return true };
     let mut given = EFFECT_FIELDS.into_iter().filter_map(|name| fields.get(name));
@@ -115,7 +114,6 @@ pub fn may_have_effects(body: &[u8]) -> bool {
 }
 
 /// The request without the providers' tools of one kind.
-#[must_use]
 pub fn remove_tools(json: &IndexedJson, removed: ProviderTool) -> Bytes {
     let left = provider_tools::filter(json, &mut |tool| tool == removed).into_owned();
     // Providers reject a choice among no tools.

@@ -59,14 +59,12 @@ pub struct Transcoder {
 
 impl Recording {
     /// Whether a file that starts with `head` must be measured as MP3.
-    #[must_use]
     pub fn is_mp3(head: &[u8]) -> bool {
         !is_wav(head) && audio::mp3::is_mp3(head)
     }
 
     /// Describes a file of `len` bytes from its first bytes, and from the first bytes and the size of its
     /// [trailer](super::trailer_range).
-    #[must_use]
     pub fn from_wav(head: &[u8], len: u64, (trailer, trailer_len): (&[u8], u64)) -> Self {
         let measure = || {
             let found = if is_wav(head) { read(head, len)? } else { None };
@@ -85,7 +83,6 @@ impl Recording {
     }
 
     /// Describes a file of `len` bytes from the result of its scan.
-    #[must_use]
     pub fn from_mp3(scanned: Result<Mp3Info, Mp3Error>, len: u64) -> Self {
         Self(scanned.map_err(|bad| bad.to_string()).map(|info| AudioSource {
             format: PcmFormat {
@@ -102,7 +99,6 @@ impl Recording {
     }
 
     /// The duration, rounded up; 0 if the file cannot be converted.
-    #[must_use]
     pub fn duration_ms(&self) -> u64 {
         self.0
             .as_ref()
@@ -110,7 +106,6 @@ impl Recording {
     }
 
     /// A bound on the duration of valid MP3 at a decoder that keeps the padding, or finds frames inside tags.
-    #[must_use]
     pub fn max_mp3_ms(&self) -> Option<u64> {
         let source = self.0.as_ref().ok()?;
         // At the lowest rate, 8 kbit/s, a byte lasts a millisecond.
@@ -149,49 +144,41 @@ impl Recording {
 
 impl Transcoding {
     /// Whether the file is WAV of the wanted format already.
-    #[must_use]
     pub fn is_unchanged(&self) -> bool {
         self.source.is_finished_wav && self.source.format == self.to
     }
 
     /// Whether the audio is decoded or resampled, which is too slow for an async thread.
-    #[must_use]
     pub const fn is_expensive(&self) -> bool {
         self.source.mp3.is_some() || self.source.format.rate != self.to.rate
     }
 
     /// The bytes of the file that the [`Transcoder`] needs.
-    #[must_use]
     pub fn source_range(&self) -> Range<u64> {
         self.source.data.clone()
     }
 
     /// The result's sample rate in Hz.
-    #[must_use]
     pub const fn rate(&self) -> u32 {
         self.to.rate
     }
 
     /// The result's samples per channel.
-    #[must_use]
     pub fn frames(&self) -> u64 {
         Resampler::output_len(self.source.frames, self.source.format.rate, self.to.rate)
     }
 
     /// The size of the result's samples in bytes.
-    #[must_use]
     pub fn data_len(&self) -> u64 {
         self.frames().saturating_mul(self.to.frame_bytes().into())
     }
 
     /// The header that makes the result a WAV file.
-    #[must_use]
     pub fn header(&self) -> Vec<u8> {
         self.to.header(self.data_len())
     }
 
     /// Starts the conversion.
-    #[must_use]
     pub fn start(&self) -> Transcoder {
         let from = self.source.format;
         let to = self.to;

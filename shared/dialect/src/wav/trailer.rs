@@ -12,7 +12,6 @@ const BARE_TAGS: [&[u8]; 3] = [b"TAG", b"ID3", b"APETAGEX"];
 
 /// The bytes of a file of `len` bytes that follow its samples and their padding; empty unless it is valid uncompressed
 /// WAV.
-#[must_use]
 pub fn trailer_range(head: &[u8], len: u64) -> Range<u64> {
     let data = is_wav(head).then(|| read(head, len).ok().flatten()).flatten();
     data.map_or(len, |(_format, data)| data.end.next_multiple_of(2).min(len))..len

@@ -38,7 +38,6 @@ const COMPACTION_FIELDS: [&str; 9] = [
 ];
 
 /// Returns the API format in which a dialect's chat responses, embeddings and errors are passed on.
-#[must_use]
 pub const fn target_of(dialect: Dialect) -> UpstreamApi {
     match dialect {
         Dialect::Responses => UpstreamApi::Responses,

@@ -66,7 +66,6 @@ pub(crate) const USUAL_HEADERS: usize = 24;
 const MAX_REQUEST_ID: usize = 128;
 
 /// Whether the client header `name` (lower case) is forwarded to upstreams.
-#[must_use]
 pub fn passes_to_upstream(name: &str) -> bool {
     TO_UPSTREAM.contains(&name) || name.starts_with(SDK_METADATA_PREFIX)
 }
@@ -83,7 +82,6 @@ pub(crate) fn upstream_name(name: &str) -> Option<HeaderName> {
 }
 
 /// Returns the client headers that are forwarded to upstreams, in wire format.
-#[must_use]
 pub fn for_upstream(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
     let passing = headers.iter().filter(|(name, _value)| passes_to_upstream(name.as_str()));
     let passing = passing.map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec()));
@@ -101,14 +99,12 @@ pub fn for_upstream(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
 }
 
 /// The entry of the header `Via` that stands for the mesh of these credentials (RFC 9110, section 7.6.3).
-#[must_use]
 pub fn via_of_mesh(credentials: &mesh::NodeCredentials) -> Option<HeaderValue> {
     format!("{VIA_PREFIX}{:016x}", credentials.mesh_fingerprint()).try_into().ok()
 }
 
 impl crate::Egress {
     /// Whether a request with these headers was sent by this mesh, or through it.
-    #[must_use]
     pub fn has_sent(&self, headers: &HeaderMap) -> bool {
         let own = self.shared.options.via.as_ref().map(HeaderValue::as_bytes);
         headers

@@ -51,7 +51,6 @@ const ADDRESS_HEADERS: [&str; 6] = [
 const UPLOAD_PREFIX: &str = "x-goog-upload-";
 
 /// Whether the client header `name` (lower case) is forwarded on passthrough routes only.
-#[must_use]
 pub fn is_request_header(name: &str) -> bool {
     REQUEST_HEADERS.contains(&name) || name.starts_with(UPLOAD_PREFIX)
 }

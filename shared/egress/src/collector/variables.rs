@@ -107,7 +107,6 @@ pub(super) fn resource(environment: &Environment) -> Vec<(String, String)> {
 }
 
 /// The share of new traces that `OTEL_TRACES_SAMPLER` selects, in thousandths and rounded up.
-#[must_use]
 pub fn sampled_per_mille(environment: &Environment) -> u16 {
     let sampler = environment.get("OTEL_TRACES_SAMPLER").unwrap_or("always_on").to_ascii_lowercase();
     let share = match sampler.trim_start_matches("parentbased_") {

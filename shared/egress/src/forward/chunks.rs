@@ -35,7 +35,6 @@ pub struct LinkChunks {
 }
 
 impl Egress {
-    #[must_use]
     pub fn chunks(&self) -> &LinkChunks {
         &self.shared.chunks
     }

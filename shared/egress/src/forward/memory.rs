@@ -76,7 +76,6 @@ struct TenantMemory {
 
 impl MemoryBudget {
     /// Creates a budget of `limit` bytes.
-    #[must_use]
     pub fn new(limit: usize) -> Self {
         let space = MemoryBudgetState {
             limit,
@@ -88,7 +87,6 @@ impl MemoryBudget {
     }
 
     /// Returns a handle to the same budget that limits `tenant` to its share.
-    #[must_use]
     pub fn for_tenant(&self, tenant: &TenantName) -> Self {
         let mut tenants = self.inner.tenants.lock();
         let held = tenants.held.get(tenant).cloned().unwrap_or_else(|| tenants.add(tenant));
@@ -105,13 +103,11 @@ impl MemoryBudget {
     }
 
     /// Bytes currently reserved.
-    #[must_use]
     pub fn used(&self) -> usize {
         self.inner.held.load(Ordering::Relaxed)
     }
 
     /// Creates an empty buffer that is charged to this budget.
-    #[must_use]
     pub fn buffer(&self) -> BodyBuffer {
         let reservation = MemoryReservation { budget: self.clone(), bytes: 0 };
         BodyBuffer { reservation, first: Bytes::new(), joined: Vec::new(), announced: usize::MAX }
@@ -223,13 +219,11 @@ impl BodyBuffer {
     }
 
     /// Bytes received so far.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.first.len().max(self.joined.len())
     }
 
     /// Whether no bytes were received.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -278,7 +272,6 @@ impl BodyBuffer {
     }
 
     /// Returns the body. Its reservation is released when the last clone is dropped.
-    #[must_use]
     pub fn finish(self) -> Bytes {
         if self.is_empty() { Bytes::new() } else { Bytes::from_owner(ReservedBytes(self)) }
     }

@@ -49,7 +49,6 @@ enum TailSource {
 
 impl CallProgress {
     /// The progress of a call that cannot have reached any upstream.
-    #[must_use]
     pub const fn not_started() -> Self {
         Self::Known(cancelled_tail(false, Vec::new()))
     }

@@ -66,7 +66,6 @@ struct QueueGuard<'a, T, S> {
 
 impl<T, S> FairQueue<T, S> {
     /// Creates an empty queue.
-    #[must_use]
     pub const fn new(host: Host, limits: QueueLimits, metrics: QueueMetrics) -> Self {
         let state = Lock::new(QueueState { queue: WeightedFairQueue::new(limits), next_wakeup: Mono::FAR });
         Self { host, metrics, waiting: AtomicUsize::new(0), state }
@@ -78,7 +77,6 @@ impl<T, S> FairQueue<T, S> {
     }
 
     /// Whether no call is queued, so that a new call may take a free resource directly.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting.load(Ordering::SeqCst) == 0
     }

@@ -70,7 +70,6 @@ pub(crate) struct KeepAliveOptions {
 impl crate::Egress {
     /// The upstreams that calls failed to connect to in the last five minutes and that have not been reached since, for any
     /// of their models. Each comes with its error.
-    #[must_use]
     pub fn connect_errors(&self) -> BTreeMap<Name, String> {
         const RECENT: Duration = Duration::from_secs(300);
         let groups = self.shared.groups.load();

@@ -44,7 +44,6 @@ pub(super) struct EngineFacts {
 
 impl Egress {
     /// Whether a model has replicas in service, and all of them were seen to have the API.
-    #[must_use]
     pub fn has_detected_api(&self, model: &ModelName, dialect: Dialect) -> bool {
         let groups = self.shared.groups.load();
         let members = groups.get(model).into_iter().flat_map(|group| &group.instances);

@@ -99,7 +99,6 @@ impl HealthCheckTasks {
 impl Egress {
     /// Returns the load of every model. `remote_load` gives the other edges' in-flight work by [`replica_key`], which
     /// load balancing uses from now on.
-    #[must_use]
     pub fn loads(&self, remote_load: impl Fn(u64) -> (u32, Duration)) -> BTreeMap<ModelName, PoolLoad> {
         let now = self.shared.host.now();
         self.shared
@@ -111,7 +110,6 @@ impl Egress {
     }
 
     /// Whether more than half of the replicas are out of service and fail their health checks, which go on without traffic.
-    #[must_use]
     pub fn most_replicas_fail_checks(&self) -> bool {
         let groups = self.shared.groups.load();
         let all = || groups.values().flat_map(|group| &group.instances);
@@ -122,7 +120,6 @@ impl Egress {
     }
 
     /// Returns the highest memory utilization, in percent, of each model whose replicas report it.
-    #[must_use]
     pub fn replica_memory(&self) -> Vec<(ModelName, u8)> {
         let now = self.shared.host.now();
         let groups = self.shared.groups.load();
@@ -132,7 +129,6 @@ impl Egress {
 
     /// Returns this node's in-flight calls and prefill backlog by [`replica_key`], including removed instances that
     /// still have calls.
-    #[must_use]
     pub fn in_flight(&self) -> BTreeMap<u64, (u32, Duration)> {
         let mut all = BTreeMap::new();
         for group in self.shared.groups.load().values() {

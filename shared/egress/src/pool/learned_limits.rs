@@ -38,7 +38,6 @@ impl SlotRequest<'_> {
 
 impl Egress {
     /// The limits that this node has set, by [`replica_key`].
-    #[must_use]
     pub fn learned_limits(&self) -> Vec<(u64, LearnedLimit)> {
         let now = self.shared.host.now();
         let mut all = Vec::new();

@@ -76,7 +76,6 @@ impl ServerError {
 }
 
 /// The context in an entry of a server's list of models.
-#[must_use]
 pub fn listed_context(entry: &Value) -> Option<Tokens> {
     CONTEXT_POINTERS
         .iter()
@@ -87,7 +86,6 @@ pub fn listed_context(entry: &Value) -> Option<Tokens> {
 
 impl Egress {
     /// The largest context that the replicas of a model list; `None` if one of those that have answered lists none.
-    #[must_use]
     pub fn context_of(&self, model: &ModelName) -> Option<Tokens> {
         let mut largest = None;
         for member in &self.shared.groups.load().get(model)?.instances {
@@ -100,7 +98,6 @@ impl Egress {
     }
 
     /// Returns what currently fails at each replica.
-    #[must_use]
     pub fn problems(&self) -> Vec<ReplicaProblem> {
         let mut all = Vec::new();
         for member in self.shared.groups.load().values().flat_map(|group| &group.instances) {

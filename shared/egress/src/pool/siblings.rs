@@ -66,7 +66,6 @@ pub struct SiblingUpdate {
 
 impl SharedPrefixes {
     /// See [`PrefixIndex::lookup`].
-    #[must_use]
     pub fn lookup(&self, scope: AffinityId, chain: &PromptChain, now: Mono) -> PrefixMatches {
         if chain.is_empty() {
             PrefixMatches::default()
@@ -122,7 +121,6 @@ impl SharedPrefixes {
     }
 
     /// Takes the changes to send to the region's other edges.
-    #[must_use]
     pub fn take_changes(&self, now: Mono) -> SiblingUpdate {
         let unsent = std::mem::take(&mut *self.0.unsent.lock());
         let in_flight = unsent.replicas.into_iter().filter_map(|replica| {
@@ -192,13 +190,11 @@ impl SharedPrefixes {
 
 impl Egress {
     /// Where this node and the other edges of its region have sent prompts.
-    #[must_use]
     pub fn prefixes(&self) -> &SharedPrefixes {
         &self.shared.prefixes
     }
 
     /// The speed of a model's mean replica; see [`upstream::Occupancy::speed`].
-    #[must_use]
     pub fn speed(&self, model: &ModelName) -> Option<SpeedProfile> {
         self.shared.groups.load().get(model)?.replicas.lock().occupancy(self.shared.host.now()).speed
     }

@@ -107,7 +107,6 @@ impl SilenceState {
 
 impl crate::Egress {
     /// Returns the replicas that are slow or have stopped answering.
-    #[must_use]
     pub fn delays(&self) -> Vec<ReplicaDelay> {
         let now = self.shared.host.now();
         let groups = self.shared.groups.load();

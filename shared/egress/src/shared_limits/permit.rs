@@ -45,7 +45,6 @@ impl SharePermit {
         Self { node: Arc::clone(node), parts, used_tokens: None }
     }
 
-    #[must_use]
     pub fn is_confirmed(&self) -> bool {
         self.parts.iter().all(|part| part.refilled_at.is_some())
     }

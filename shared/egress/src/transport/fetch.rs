@@ -57,7 +57,6 @@ struct Sender<'a> {
 
 impl Egress {
     /// The client for auxiliary calls that trusts the same CAs as calls to upstreams.
-    #[must_use]
     pub fn http(&self) -> HttpClient {
         HttpClient::new(&self.shared.host, self.shared.options.tls.clone())
     }
@@ -65,19 +64,16 @@ impl Egress {
 
 impl HttpClient {
     /// A client that trusts the CAs of `tls`. Without them, it calls only `http://` URLs.
-    #[must_use]
     pub fn new(host: &Host, tls: Option<UpstreamTls>) -> Self {
         Self { host: host.clone(), tls, is_direct_if_internal: false }
     }
 
     /// Uses no proxy for a server with a private address or a cluster-local name, even if `NO_PROXY` lacks it.
-    #[must_use]
     pub fn direct_if_internal(self) -> Self {
         Self { is_direct_if_internal: true, ..self }
     }
 
     /// A client that trusts the public CAs and those of `host`.
-    #[must_use]
     pub fn system(host: &Host) -> Self {
         Self::new(host, UpstreamTls::new(host, &[]).ok())
     }

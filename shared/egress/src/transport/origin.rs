@@ -101,25 +101,21 @@ impl Origin {
     }
 
     /// The transport that the URL's scheme selects.
-    #[must_use]
     pub const fn transport(&self) -> Transport {
         self.transport
     }
 
     /// Whether the scheme uses TLS.
-    #[must_use]
     pub const fn is_tls(&self) -> bool {
         self.tls
     }
 
     /// The host, without IPv6 brackets.
-    #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }
 
     /// The explicit port, or the scheme's default.
-    #[must_use]
     pub const fn port(&self) -> u16 {
         self.port
     }
@@ -154,7 +150,6 @@ impl Origin {
 
     /// The same URL, reached at one address. TLS and `Host` keep the configured name, without the service and protocol
     /// labels of an SRV name, because a name that DNS supplies proves nothing (RFC 9525, section 6.1).
-    #[must_use]
     pub fn at_address(&self, address: SocketAddr) -> Option<Self> {
         let labels: Vec<_> =
             self.host.split_terminator('.').skip_while(|label| label.starts_with('_')).collect();
@@ -196,7 +191,6 @@ impl Origin {
     }
 
     /// Whether both have the same host, port and use of TLS.
-    #[must_use]
     pub fn is_same_server(&self, other: &Self) -> bool {
         (self.tls, self.port) == (other.tls, other.port) && self.host.eq_ignore_ascii_case(&other.host)
     }

@@ -66,7 +66,6 @@ pub(crate) struct Proxy {
 }
 
 /// Returns an error for each proxy variable that cannot be used.
-#[must_use]
 pub fn check_proxy_variables(environment: &Environment) -> Vec<ProxyError> {
     let mut invalid: Vec<_> =
         proxy_urls(environment).filter(|(_name, url)| Proxy::parse(url).is_none()).collect();

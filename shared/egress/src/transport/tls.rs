@@ -47,7 +47,6 @@ impl UpstreamTls {
     }
 
     /// The problem of a `file` of CAs whose content, `pem`, has no certificate.
-    #[must_use]
     pub fn missing_certificate(file: &Path, pem: &[u8]) -> Option<String> {
         let is_missing = CertificateDer::pem_slice_iter(pem).next().is_none();
         is_missing.then(|| format!("{} holds no PEM certificate, so it adds no CA", file.display()))

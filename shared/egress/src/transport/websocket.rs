@@ -39,7 +39,6 @@ pub type UpgradedSocket = WebSocketStream<TokioIo<Upgraded>>;
 pub type Uplink = mpsc::Sender<Bytes>;
 
 /// Computes `Sec-WebSocket-Accept` for a handshake key (§4.2.2).
-#[must_use]
 pub fn accept_key(key: &[u8]) -> String {
     STANDARD
         .encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"].concat()))
@@ -122,7 +121,6 @@ pub(crate) fn start_session(
 }
 
 /// Builds a text message, or a binary one if the bytes are not UTF-8.
-#[must_use]
 pub fn text(bytes: Bytes) -> Message {
     bytes.clone().try_into().map_or(Message::Binary(bytes), Message::Text)
 }

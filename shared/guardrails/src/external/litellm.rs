@@ -110,7 +110,6 @@ struct RawResponse {
 
 impl ToolCall<'_> {
     /// The call as chat completions write it.
-    #[must_use]
     pub fn to_json(&self) -> Value {
         json!({"id": self.id, "type": "function", "function": {"name": self.name, "arguments": self.arguments}})
     }
@@ -118,7 +117,6 @@ impl ToolCall<'_> {
 
 impl GuardRequest<'_> {
     /// The JSON body. Absent fields are `null`, as LiteLLM sends them.
-    #[must_use]
     pub fn body(&self) -> Vec<u8> {
         let caller = [
             ("user_api_key_alias", self.key_name),

@@ -42,13 +42,11 @@ struct RawResult {
 
 impl ModerationRequest<'_> {
     /// The JSON body.
-    #[must_use]
     pub fn body(&self) -> Vec<u8> {
         json!({"model": self.model, "input": self.texts}).to_string().into_bytes()
     }
 
     /// The JSON body that has the image at the URL in `texts` checked. A call takes one image.
-    #[must_use]
     pub fn image_body(&self) -> Vec<u8> {
         let image = json!({"type": "image_url", "image_url": {"url": self.texts.first()}});
         json!({"model": self.model, "input": [image]}).to_string().into_bytes()

@@ -59,7 +59,6 @@ struct RawSpan {
 
 impl<'a> AnalyzeRequest<'a> {
     /// The JSON body.
-    #[must_use]
     pub fn body(&self) -> Vec<u8> {
         let fields = [
             ("text", Some(self.text.into())),
@@ -101,7 +100,6 @@ impl<'a> AnalyzeRequest<'a> {
 
 impl<'a> Analysis<'a> {
     /// The entities by their start, then the longest and the most certain first. They may overlap.
-    #[must_use]
     pub fn spans(&self) -> &[EntitySpan] {
         &self.spans
     }
@@ -130,13 +128,11 @@ impl<'a> Analysis<'a> {
 
     /// The text with each entity replaced by its type in brackets. Overlapping entities become one replacement, named
     /// after the first. Valid JSON stays valid.
-    #[must_use]
     pub fn masked(&self) -> Cow<'a, str> {
         self.masked_with(None)
     }
 
     /// As [`Self::masked`], but reversibly if there are `placeholders`.
-    #[must_use]
     pub fn masked_with(&self, placeholders: Option<PlaceholderSource>) -> Cow<'a, str> {
         let is_reversible = placeholders.is_some();
         let mut masked = MaskedText::new(self.text, placeholders);

@@ -41,7 +41,6 @@ impl RuleSet {
     /// Scans `text` with its escape sequences decoded and, unless it is valid JSON, as it is written. Unlike with
     /// [`Self::scan_json`], a match can span a key and its value. In valid JSON a masked number becomes a string. An
     /// incomplete text loses the tail that could begin a match.
-    #[must_use]
     pub fn scan_escaped<'a>(&self, text: &'a str, is_complete: bool) -> ScannedText<'a> {
         let text = if is_complete { text } else { without_partial_escape(text) };
         let forms = forms_of(text);

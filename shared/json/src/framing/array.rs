@@ -56,7 +56,6 @@ enum ArrayScanState {
 
 impl JsonArraySplitter {
     /// Creates a splitter; `limit` is the maximum element size in bytes.
-    #[must_use]
     pub const fn new(limit: usize) -> Self {
         Self { carry: Vec::new(), state: ArrayScanState::BeforeArray, depth: 0, limit }
     }

@@ -53,7 +53,6 @@ enum LineState {
 
 impl SseSplitter {
     /// Creates a splitter; `limit` is the maximum event size in bytes.
-    #[must_use]
     pub fn new(limit: usize) -> Self {
         Self { carry: BytesMut::new(), state: LineState::LineStart, limit }
     }
@@ -101,7 +100,6 @@ impl SseSplitter {
     }
 
     /// Returns the incomplete event left at the end of the stream.
-    #[must_use]
     pub fn into_remainder(self) -> Bytes {
         self.carry.freeze()
     }
@@ -164,7 +162,6 @@ pub enum SseData<'a> {
 
 impl<'a> SseData<'a> {
     /// Each field's value, in order.
-    #[must_use]
     pub fn lines(self) -> Vec<&'a [u8]> {
         match self {
             Self::Absent => Vec::new(),
@@ -175,7 +172,6 @@ impl<'a> SseData<'a> {
 }
 
 /// Reads an event.
-#[must_use]
 pub fn read_event(event: &[u8]) -> SseEvent<'_> {
     let mut found = SseEvent { kind: None, data: SseData::Absent };
     for line in lines_of(event) {
@@ -201,7 +197,6 @@ pub fn data_lines(events: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The value of an event's last field `name`.
-#[must_use]
 pub fn last_field<'a>(event: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     lines_of(event).filter_map(|line| value_of(line, name)).last()
 }
@@ -227,13 +222,11 @@ fn value_of<'a>(line: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 }
 
 /// Whether `bytes` end where an event ends.
-#[must_use]
 pub fn ends_event(bytes: &[u8]) -> bool {
     [&b"\n\n"[..], b"\r\n\r\n", b"\r\r", b"\n\r\n"].iter().any(|end| bytes.ends_with(end))
 }
 
 /// Whether one of these events has an `id` field.
-#[must_use]
 pub fn has_id(events: &[u8]) -> bool {
     static ID: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\nid:"));
     events.starts_with(b"id:") || ID.find(events).is_some()
@@ -241,13 +234,11 @@ pub fn has_id(events: &[u8]) -> bool {
 
 /// Returns a comment without its blank line, and anything else unchanged. Once a stream has had an event with an id,
 /// OpenAI's Python client reads each blank line as an event, and fails on one without data.
-#[must_use]
 pub fn comment_after_id(event: &Bytes) -> Bytes {
     if event.starts_with(b":") { [event.trim_ascii_end(), b"\n"].concat().into() } else { event.clone() }
 }
 
 /// Returns the payloads of complete events.
-#[must_use]
 pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {
     split_events(events)
         .iter()
@@ -257,7 +248,6 @@ pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {
 }
 
 /// Splits complete events into one buffer each.
-#[must_use]
 pub fn split_events(events: &Bytes) -> Vec<Bytes> {
     let mut splitter = SseSplitter::new(0);
     let mut start = 0;

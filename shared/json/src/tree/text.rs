@@ -12,13 +12,11 @@ pub struct JsonText(String);
 
 impl JsonText {
     /// Returns the text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Returns the value that was written.
-    #[must_use]
     pub fn to_value(&self) -> Value {
         parse_written(&self.0).into()
     }

@@ -32,7 +32,6 @@ pub struct Lookup {
 
 impl Lookup {
     /// Starts the fetch of the list, as [`ListFetch::start`] does. `None` if there is none to fetch.
-    #[must_use]
     pub fn start(&self, connection: ServerConnection, unique: u128) -> Option<ListStep> {
         Some(ListFetch::start_with(self.kind?, connection, unique, &self.capabilities))
     }
@@ -40,7 +39,6 @@ impl Lookup {
 
 impl Gateway<'_> {
     /// The lookups for `message`. A call of a known tool has none.
-    #[must_use]
     pub fn lookups(&self, headers: &RequestHeaders<'_>, message: &ClientMessage<'_>) -> Vec<Lookup> {
         let Some(method) = message.method().filter(|_method| message.is_request()) else { return Vec::new() };
         let mut params = match message.message.members.get("params") {

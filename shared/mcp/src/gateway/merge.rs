@@ -119,7 +119,6 @@ impl<'a> Gateway<'a> {
     }
 
     /// Numbers that change with the caller's tools, prompts and resources.
-    #[must_use]
     pub fn fingerprints(&self) -> [u64; 3] {
         let of = |kind| {
             self.entries(kind, None).map(|(.., entry)| entry.digest.short()).fold(0, u64::wrapping_add)

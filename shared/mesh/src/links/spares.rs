@@ -20,7 +20,6 @@ impl PeerLinks {
     }
 
     /// The calls in progress on the connections to `node`.
-    #[must_use]
     pub fn calls(&self, node: &base::Name) -> usize {
         let Some(link) = self.shared.links.lock().get(node).cloned() else { return 0 };
         let first = link.open();

@@ -69,13 +69,11 @@ pub struct FailureAttempt {
 
 impl FailureRecord {
     /// The id of the caller's tenant.
-    #[must_use]
     pub fn tenant_id(&self) -> Option<TenantId> {
         Some(TenantId { name: self.tenant.clone()?, generation: self.tenant_generation.unwrap_or(0) })
     }
 
     /// The request's row, as far as this record tells it; `None` if the id is damaged.
-    #[must_use]
     pub fn row(&self) -> Option<RequestRow> {
         let marks = [
             (self.message.is_some(), RequestMark::Refused),
@@ -97,7 +95,6 @@ impl FailureRecord {
     }
 
     /// The record of a failed request about which nothing else is known.
-    #[must_use]
     pub fn new(request: RequestId, at: WallMs, edge: Name, region: RegionName) -> Self {
         Self {
             request: request.to_string(),

@@ -47,13 +47,11 @@ impl CacheMetrics {
     }
 
     /// The route's requests with this result since the node started.
-    #[must_use]
     pub fn requests(&self, route: &ModelName, result: CacheResult) -> u64 {
         self.requests.get(labels(route, result)).map_or(0, |counter| counter.get())
     }
 
     /// The route's savings since the node started.
-    #[must_use]
     pub fn saved(&self, route: &ModelName) -> NanoUsd {
         NanoUsd(self.saved.get([route.as_str()]).map_or(0, |counter| counter.get()))
     }

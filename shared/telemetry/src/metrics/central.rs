@@ -103,19 +103,16 @@ metrics! {
 
 impl CentralMetrics {
     /// Creates all metrics.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// The exporter that serves scrapes.
-    #[must_use]
     pub fn exporter(&self) -> &MetricsExporter {
         self.exporter.get_or_init(|| MetricsExporter::new(|registry| self.register(registry)))
     }
 
     /// The metrics of the relay's queue named `what`: `server` or `cpu`.
-    #[must_use]
     pub fn queue(&self, what: &'static str) -> super::QueueMetrics {
         super::QueueMetrics { shed: self.relay_shed.with([what]), ..Default::default() }
     }

@@ -29,7 +29,6 @@ impl CertificateMetrics {
     }
 
     /// The expiry and the file of the certificate that expires first.
-    #[must_use]
     pub fn first_expiry(&self) -> Option<(WallMs, String)> {
         self.by_file.lock().iter().map(|(file, expires)| (*expires, file.clone())).min()
     }

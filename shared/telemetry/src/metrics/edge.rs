@@ -49,7 +49,6 @@ pub enum AttemptPath {
 
 impl AttemptPath {
     /// The path's name in labels and records.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -174,13 +173,11 @@ metrics! {
 
 impl EdgeMetrics {
     /// Creates all metrics.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// The exporter that serves scrapes.
-    #[must_use]
     pub fn exporter(&self) -> &MetricsExporter {
         self.exporter.get_or_init(|| {
             // Every code starts at zero, so that a rate includes its first error.
@@ -192,13 +189,11 @@ impl EdgeMetrics {
     }
 
     /// Handles for one model and operation; resolve them when configuration changes.
-    #[must_use]
     pub fn model(&self, model: &ModelName, operation: Operation) -> ModelMetrics {
         self.model_by_name(model.as_str(), operation)
     }
 
     /// Handles for calls that resolved to no configured model.
-    #[must_use]
     pub fn no_model(&self, operation: Operation) -> ModelMetrics {
         self.model_by_name(NO_MODEL, operation)
     }
@@ -223,7 +218,6 @@ impl EdgeMetrics {
     }
 
     /// Handles for one tenant; resolve them when configuration changes.
-    #[must_use]
     pub fn tenant(&self, tenant: &TenantName) -> TenantMetrics {
         let calls =
             OUTCOMES.map(|(outcome, text)| (outcome, self.tenant_calls.with([tenant.as_str(), text])));
@@ -237,7 +231,6 @@ impl EdgeMetrics {
     }
 
     /// Gauges of one budget's lease; resolve them when configuration changes.
-    #[must_use]
     pub fn budget(&self, budget: &Name) -> BudgetGauges {
         let one = [budget.as_str()];
         BudgetGauges {
@@ -295,13 +288,11 @@ impl EdgeMetrics {
     }
 
     /// The gauge of open connections for one HTTP version (`1.1`, `2`, `3`).
-    #[must_use]
     pub fn connections(&self, version: &'static str) -> Gauge {
         self.connections.with([version])
     }
 
     /// The metrics of the queue named `what`: `server`, `start`, `limit`, `guard` or `cpu`.
-    #[must_use]
     pub fn queue(&self, what: &'static str) -> QueueMetrics {
         let labels = |priority: Priority| [what, priority.as_str()];
         QueueMetrics {

@@ -32,13 +32,11 @@ impl GeoMetrics {
     }
 
     /// The counter of requests from `country`, which is a two-letter code from a database.
-    #[must_use]
     pub fn requests(&self, country: Option<&str>) -> Counter {
         self.requests.with([country.unwrap_or("unknown")])
     }
 
     /// The counter of queries with `outcome`, which is from a closed list.
-    #[must_use]
     pub fn queries(&self, outcome: &'static str) -> Counter {
         self.queries.with([outcome])
     }

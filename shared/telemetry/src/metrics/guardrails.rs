@@ -90,7 +90,6 @@ impl GuardrailMetrics {
     }
 
     /// The results of every guardrail since the process started.
-    #[must_use]
     pub fn counts(&self) -> Vec<GuardrailCounts> {
         let counts = |((name, stage), counters): (&(Name, GuardrailStage), &StageCounters)| {
             let of = |result| counters.results.get(&result).map_or(0, Counter::get);

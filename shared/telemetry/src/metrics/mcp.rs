@@ -41,7 +41,6 @@ metrics! {
 
 impl McpMetrics {
     /// The label of a method that a client wrote.
-    #[must_use]
     pub fn method_label(method: Option<&str>) -> &'static str {
         METHODS.into_iter().find(|known| Some(*known) == method).unwrap_or("other")
     }

@@ -44,7 +44,6 @@ pub struct ProviderMetrics {
 
 impl ProviderFamilies {
     /// Creates the series of one provider.
-    #[must_use]
     pub fn provider(&self, name: &Name) -> ProviderMetrics {
         ProviderMetrics {
             name: name.clone(),

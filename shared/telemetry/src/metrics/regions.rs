@@ -23,7 +23,6 @@ metrics! {
 
 impl SteeringMetrics {
     /// The counter of attempts at `site` for `reason`.
-    #[must_use]
     pub fn attempts(&self, site: String, reason: &'static str) -> Counter {
         self.attempts.with_static([site, reason.to_owned()])
     }

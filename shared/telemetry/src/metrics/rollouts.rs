@@ -28,7 +28,6 @@ pub struct RolloutArmMetrics {
 
 impl RolloutMetrics {
     /// Creates the series of one arm.
-    #[must_use]
     pub fn arm(&self, rollout: &Name, arm: Arm) -> RolloutArmMetrics {
         let calls = self.calls.with([rollout.as_str(), arm.as_str()]);
         let counter =

@@ -15,13 +15,11 @@ metrics! {
 
 impl RuleMetrics {
     /// The counter of the calls that a rule applied to.
-    #[must_use]
     pub fn matches(&self, route: &str, rule: &str) -> Counter {
         self.matches.with([route, rule])
     }
 
     /// The counter of the calls for which a rule's condition had no result, for one reason.
-    #[must_use]
     pub fn errors(&self, route: &str, rule: &str, reason: &str) -> Counter {
         self.errors.with([route, rule, reason])
     }

@@ -39,7 +39,6 @@ impl UnknownUsageMetrics {
     }
 
     /// The counters of the last day, each with the model that reported it last.
-    #[must_use]
     pub fn recent(&self, now: Mono) -> Vec<(String, ModelName)> {
         let last_seen = self.last_seen.lock();
         let recent = last_seen.iter().filter(|(_counter, (_model, at))| now.since(*at) < LISTED_FOR);

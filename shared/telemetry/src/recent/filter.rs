@@ -90,13 +90,11 @@ impl RequestFilter {
     }
 
     /// The terms, all of which must hold.
-    #[must_use]
     pub fn terms(&self) -> &[FilterTerm] {
         &self.0
     }
 
     /// Whether a term compares `field`.
-    #[must_use]
     pub fn uses(&self, field: FilterField) -> bool {
         let mut conditions = self.0.iter().flat_map(|term| &term.alternatives);
         conditions.any(|condition| matches!(condition, Condition::Text(used, _) if *used == field))

@@ -33,7 +33,6 @@ pub struct TenantScope(pub Option<BTreeSet<TenantName>>);
 
 impl TenantScope {
     /// Whether a request of `tenant` may be seen.
-    #[must_use]
     pub fn includes(&self, tenant: Option<&TenantName>) -> bool {
         self.0.as_ref().is_none_or(|tenants| tenant.is_some_and(|tenant| tenants.contains(tenant)))
     }
@@ -104,7 +103,6 @@ pub struct FindReply {
 
 impl FindReply {
     /// The reply about a record that the reader may not get.
-    #[must_use]
     pub fn withheld() -> Self {
         Self { is_withheld: true, ..Self::default() }
     }
@@ -112,7 +110,6 @@ impl FindReply {
 
 impl SearchQuery {
     /// The length of the histogram's intervals in milliseconds.
-    #[must_use]
     pub fn bucket_ms(&self) -> u64 {
         // The first and the last interval may both be partial.
         let least = self.to.as_millis().saturating_sub(self.from.as_millis()).div_ceil(MAX_BUCKETS - 1);
@@ -121,7 +118,6 @@ impl SearchQuery {
     }
 
     /// The intervals that cover the range. Each starts at a multiple of its length, so that a live view does not jitter.
-    #[must_use]
     pub fn empty_histogram(&self) -> Vec<HistogramBucket> {
         let length = self.bucket_ms();
         (self.from.as_millis() / length..=self.to.as_millis() / length)

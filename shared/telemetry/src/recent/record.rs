@@ -217,7 +217,6 @@ pub struct HistogramBucket {
 
 impl RequestRow {
     /// The row of a failed request about which nothing else is known.
-    #[must_use]
     pub fn new(request: RequestId, at: WallMs, edge: Name, region: RegionName) -> Self {
         Self {
             request: request.to_string(),
@@ -253,13 +252,11 @@ impl RequestRow {
     }
 
     /// The row's position in the order of results.
-    #[must_use]
     pub fn position(&self) -> SearchCursor {
         SearchCursor { ended: self.ended, request: self.request.parse().unwrap_or_default() }
     }
 
     /// The row of a request of which only the receipt is known.
-    #[must_use]
     pub fn from_stored_receipt(receipt: &Receipt, edge: Name) -> Self {
         // A request id starts with its arrival time.
         let arrived = u64::try_from(receipt.request.0 >> 80).map_or(receipt.at, WallMs::from_millis);
@@ -271,7 +268,6 @@ impl RequestRow {
     }
 
     /// The row with the facts of a request's receipt, and the marks that follow from them.
-    #[must_use]
     pub fn from_receipt(receipt: &Receipt, at: WallMs, edge: Name) -> Self {
         let marks = [
             (receipt.attempts > 1, RequestMark::Retry),

@@ -41,7 +41,6 @@ pub struct AttemptRecord {
 
 impl AttemptRecord {
     /// Builds the record from a hop and the upstream's error note.
-    #[must_use]
     pub fn new(hop: &Hop, note: Option<&AttemptNote>) -> Self {
         let message = note.map(|note| note.message.as_str()).filter(|message| !message.is_empty());
         Self {

@@ -45,7 +45,6 @@ pub enum GuardrailResult {
 
 impl GuardrailStage {
     /// The name in records and metrics.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Request => "request",
@@ -56,7 +55,6 @@ impl GuardrailStage {
 
 impl GuardrailResult {
     /// The name in records and metrics.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Passed => "passed",

@@ -22,7 +22,6 @@ const RESOURCE_KEYS: [&str; 4] = ["service.name", "service.version", "service.in
 
 /// The resource that identifies a node. `service` is `portolan-edge` or `portolan-central`, and `more` adds or replaces
 /// attributes. The SDK's detectors are not run, because they read the environment of the process.
-#[must_use]
 pub fn node_resource(
     service: &str,
     version: &str,

@@ -25,13 +25,11 @@ pub struct TraceSampler {
 
 impl TraceSampler {
     /// A sampler that selects `per_mille` of all requests, and of those about `max_per_s` a second at most.
-    #[must_use]
     pub fn new(per_mille: u16, max_per_s: Option<u32>) -> Self {
         Self { per_mille, max_per_s, ..Self::default() }
     }
 
     /// Whether to export a new trace. `random` is uniformly distributed.
-    #[must_use]
     pub fn sample(&self, tracer: &Tracer, random: u64, now: Mono) -> bool {
         let Some(queue) = &tracer.queue else { return false };
         if random % 1_000 >= u64::from(self.per_mille) {

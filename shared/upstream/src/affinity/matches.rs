@@ -50,19 +50,16 @@ pub struct AffinityRank {
 
 impl PrefixMatches {
     /// The part of the prompt's `input` that `target` has received.
-    #[must_use]
     pub fn cached(&self, target: AffinityId, input: Tokens) -> Tokens {
         self.share(self.of(target).map_or(0, |found| found.bytes), input)
     }
 
     /// The largest part of `input` that any target has received.
-    #[must_use]
     pub fn longest(&self, input: Tokens) -> Tokens {
         self.share(self.targets.first().map_or(0, |found| found.bytes), input)
     }
 
     /// The part of `input` that a large share of all calls has.
-    #[must_use]
     pub fn popular(&self, input: Tokens) -> Tokens {
         self.share(self.popular_bytes, input)
     }
@@ -82,32 +79,27 @@ impl PrefixMatches {
     }
 
     /// The time since `target` last received its longest prefix.
-    #[must_use]
     pub fn age(&self, target: AffinityId) -> Option<Duration> {
         self.of(target).map(|found| found.age)
     }
 
     /// Whether `target` last served this session, conversation or document. A popular prefix does not count.
-    #[must_use]
     pub fn holds(&self, target: AffinityId) -> bool {
         self.holders.first() == Some(&target.short())
     }
 
     /// The hash that divides conversations among targets; `None` if the call should go to a random one.
-    #[must_use]
     pub const fn key(&self) -> Option<u64> {
         self.key
     }
 
     /// The recent calls with this session id, at all targets.
-    #[must_use]
     pub const fn session_uses(&self) -> u32 {
         self.session_uses
     }
 
     /// Orders targets: those that have the conversation, then the others by weighted rendezvous hashing. `random` is any
     /// random number, the same for all targets.
-    #[must_use]
     pub fn rank(&self, target: AffinityId, weight: u32, random: u64) -> AffinityRank {
         let holder = self.holders.iter().position(|holder| *holder == target.short());
         AffinityRank {

@@ -11,13 +11,11 @@ use crate::capacity::Refusal;
 
 impl ReplicaBalancer {
     /// The most calls that the region's edges should have at a replica, if it has been full.
-    #[must_use]
     pub fn learned_limit(&self, replica: usize, now: Mono) -> Option<u32> {
         self.members.get(replica)?.capacity.limit(now)
     }
 
     /// Whether a replica is known to be full. A limit that `is_configured` replaces the learned one.
-    #[must_use]
     pub fn availability(&self, replica: usize, is_configured: bool, now: Mono) -> Availability {
         self.members.get(replica).map_or(Availability::Free, |member| {
             // The shared limit does not count the calls that started before it. Other edges' counts lag, so only a large
@@ -49,7 +47,6 @@ impl ReplicaBalancer {
 
     /// If a call went to the server's own queue because the limit was not yet as low as it is: the calls above the limit, then
     /// or now, whichever are more.
-    #[must_use]
     pub fn excess(&self, ticket: &ReplicaTicket, now: Mono) -> Option<usize> {
         let limit = self.learned_limit(ticket.replica, now)?;
         let calls = self.members.get(ticket.replica)?.calls(now).max(ticket.calls_ahead.saturating_add(1));

@@ -33,7 +33,6 @@ pub struct CallWork {
 
 impl CallWork {
     /// A call that `responds_early` has content once its input is read; another only after up to `max_output` tokens.
-    #[must_use]
     pub fn new(responds_early: bool, input: Tokens, max_output: Option<Tokens>, reasons: bool) -> Self {
         let most = match (reasons, responds_early) {
             (true, _) => REASONING_MS,

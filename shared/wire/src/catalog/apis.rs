@@ -25,7 +25,6 @@ impl OtherApis {
         [Dialect::Openai, Dialect::Anthropic, Dialect::Gemini, Dialect::Responses];
 
     /// Merges with `below`; these settings take precedence.
-    #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
         let mut merged = below.0.clone();
         for (dialect, above) in &self.0 {
@@ -38,7 +37,6 @@ impl OtherApis {
     }
 
     /// Whether `dialect` is declared and enabled.
-    #[must_use]
     pub fn offers(&self, dialect: Dialect) -> bool {
         self.0.get(&dialect).is_some_and(|api| api.enabled)
     }
@@ -46,7 +44,6 @@ impl OtherApis {
     /// The overrides of requests in `dialect`, if it is offered. Of the `main` dialect's overrides they inherit those
     /// that do not depend on the API: headers, removed fields, the policy for unpriced fields and, between OpenAI's two
     /// APIs, the service tier.
-    #[must_use]
     pub fn overrides(
         &self,
         dialect: Dialect,
@@ -71,7 +68,6 @@ impl OtherApis {
 impl Model {
     /// The model as it is called through another of its APIs; `None` if it does not offer that one. A mapping or a JSON
     /// schema describes the bodies of the main dialect, so a model that has one offers no other API.
-    #[must_use]
     pub fn through(&self, dialect: Dialect) -> Option<Self> {
         let is_described =
             self.mapping.is_some() || self.schema.request.is_some() || self.schema.response.is_some();

@@ -37,19 +37,16 @@ pub enum Auth {
 
 impl Auth {
     /// Whether each client sends its own credential.
-    #[must_use]
     pub const fn is_client(&self) -> bool {
         matches!(self, Self::Client(_))
     }
 
     /// Whether the mesh can store a credential for this scheme.
-    #[must_use]
     pub const fn takes_credential(&self) -> bool {
         !self.is_identity() && !self.is_client()
     }
 
     /// Whether the calling node obtains the credential from its cloud.
-    #[must_use]
     pub const fn is_identity(&self) -> bool {
         matches!(self, Self::Identity(_))
     }

@@ -43,13 +43,11 @@ pub enum BudgetScope {
 
 impl BudgetScope {
     /// The key that the scope names.
-    #[must_use]
     pub const fn key(&self) -> Option<&Name> {
         if let Self::Key(key) | Self::KeyModel((key, _)) = self { Some(key) } else { None }
     }
 
     /// The model or group that the scope names.
-    #[must_use]
     pub const fn model(&self) -> Option<&ModelName> {
         if let Self::Model(_, model) | Self::KeyModel((_, model)) | Self::Shadow(model) = self {
             Some(model)
@@ -59,7 +57,6 @@ impl BudgetScope {
     }
 
     /// Whether several tenants spend from the budget, so that its figures would tell one of the others' traffic.
-    #[must_use]
     pub const fn is_shared(&self) -> bool {
         match self {
             Self::Model(None, _)
@@ -78,14 +75,12 @@ impl BudgetScope {
     }
 
     /// Whether this is the scope of the whole mesh, or of one of a tenant's `labels`.
-    #[must_use]
     pub fn is_above(&self, labels: &BTreeMap<String, String>) -> bool {
         let Self::Tenants(label) = self else { return false };
         label.as_ref().is_none_or(|(name, value)| labels.get(name) == Some(value))
     }
 
     /// The scope's level in metrics and records.
-    #[must_use]
     pub const fn level(&self) -> &'static str {
         match self {
             Self::Tenant(_) => "tenant",
@@ -186,25 +181,21 @@ pub struct Budget {
 
 impl Budget {
     /// The limit of the account of `user`, who is 0 unless the budget is per user.
-    #[must_use]
     pub fn limit_of(&self, user: u64) -> Amount {
         self.user_limits.get(&UserHash(user)).copied().unwrap_or(self.limit)
     }
 
     /// Whether each end user has an account, with the whole limit.
-    #[must_use]
     pub const fn is_per_user(&self) -> bool {
         matches!(self.scope, BudgetScope::EachUser(..))
     }
 
     /// Whether this implements a provider's `limits.tokens_per_min`, whose name no other budget may have.
-    #[must_use]
     pub fn is_provider_token_rate(&self) -> bool {
         matches!(self.scope, BudgetScope::Provider(_)) && self.name.as_str().ends_with(".tokens_per_min")
     }
 
     /// Whether this implements either of a provider's `limits`.
-    #[must_use]
     pub fn is_provider_rate(&self) -> bool {
         self.is_provider_token_rate()
             || (matches!(self.scope, BudgetScope::Provider(_))
@@ -213,7 +204,6 @@ impl Budget {
 
     /// The time without central after which an edge stops using its credit, so that central can replace that of a lost
     /// edge. Only a rolling budget needs one, since its window never ends. A provider's rate limit refills regardless.
-    #[must_use]
     pub fn credit_lifetime(&self) -> Option<Duration> {
         let Window::Rolling { seconds } = self.window else { return None };
         let is_rate_limit =
@@ -224,13 +214,11 @@ impl Budget {
     }
 
     /// The window that contains `at`.
-    #[must_use]
     pub fn window_at(&self, at: WallMs) -> WindowId {
         self.window.at(at, &self.zone)
     }
 
     /// The first instant after `window`; `None` if it never ends.
-    #[must_use]
     pub fn window_end(&self, window: WindowId) -> Option<WallMs> {
         self.window.end(window, &self.zone)
     }

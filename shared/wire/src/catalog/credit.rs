@@ -35,7 +35,6 @@ impl WhenShort {
     pub const ALL: [Self; 3] = [Self::Auto, Self::Queue, Self::LowerCap];
 
     /// The spelling in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Auto => "auto",
@@ -47,7 +46,6 @@ impl WhenShort {
 
 impl Budget {
     /// The outage of central that standing credit is sized for, in milliseconds.
-    #[must_use]
     pub fn standing_ms(&self) -> u32 {
         let default = self.horizon_ms.saturating_mul(DEFAULT_STANDING_HORIZONS);
         self.credit.standing_ms.unwrap_or(default).min(MAX_STANDING_MS)

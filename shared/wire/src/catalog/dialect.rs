@@ -56,7 +56,6 @@ impl Dialect {
     ];
 
     /// Whether the dialect supports an operation.
-    #[must_use]
     pub const fn supports(self, operation: Operation) -> bool {
         use Operation::{Chat, Embeddings, Infer, Rerank, Speech, Transcriptions};
         if matches!(operation, Operation::Passthrough) {
@@ -74,19 +73,16 @@ impl Dialect {
     }
 
     /// Whether the dialect can be used over a transport.
-    #[must_use]
     pub fn supports_transport(self, transport: Transport) -> bool {
         self == Self::Mapped || transport == if self.is_grpc() { Transport::Grpc } else { Transport::Http }
     }
 
     /// Whether its bodies are protocol buffers.
-    #[must_use]
     pub const fn is_grpc(self) -> bool {
         matches!(self, Self::KserveGrpc | Self::TritonGrpc)
     }
 
     /// The field of an embeddings request that lists its inputs; `None` if such requests are not joined.
-    #[must_use]
     pub const fn embeddings_field(self) -> Option<&'static str> {
         match self {
             Self::Openai | Self::Ollama => Some("input"),
@@ -96,7 +92,6 @@ impl Dialect {
     }
 
     /// The name in files and records.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Openai => "openai",

@@ -21,7 +21,6 @@ pub fn take_part(changes: &mut impl Iterator<Item = Change>, size: usize) -> Vec
 impl Catalog {
     /// The changes from this configuration to `new`, each object at most once: removals first, then new and changed
     /// objects in the order of [`Self::objects`]. Changes of owners follow.
-    #[must_use]
     pub fn changes_to(&self, new: &Self) -> Vec<Change> {
         let Changes { removals, puts } = self.object_changes_to(new);
         let owners = self.owner_changes_to(new);
@@ -32,7 +31,6 @@ impl Catalog {
     }
 
     /// Whether `other` has the same providers, models, groups and routes.
-    #[must_use]
     pub fn has_same_serving(&self, other: &Self) -> bool {
         self.providers == other.providers
             && self.models == other.models

@@ -23,13 +23,11 @@ impl ManagedZone {
     pub const NAME: &'static str = "dns";
 
     /// The name that resolves to the nearest edge. Each region has a name below it.
-    #[must_use]
     pub fn api_name(&self) -> String {
         format!("api.{}", self.domain)
     }
 
     /// The names that central orders a certificate for, if it has ACME settings.
-    #[must_use]
     pub fn certificate_domains(&self) -> Vec<String> {
         vec![self.api_name(), format!("*.{}", self.api_name())]
     }

@@ -31,7 +31,6 @@ impl Engine {
         [(Dialect::Responses, "/v1/responses"), (Dialect::Anthropic, "/v1/messages")];
 
     /// The engine with this name, as a `service` or as the `owned_by` in its list of models.
-    #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "vllm" | "vllm-frontend-rs" => Some(Self::Vllm),
@@ -46,23 +45,19 @@ impl Engine {
 pub struct ExtensionPath(u8);
 
 impl ExtensionPath {
-    #[must_use]
     pub fn find(path: &str) -> Option<Self> {
         EXTENSION_PATHS.iter().position(|known| *known == path)?.try_into().ok().map(Self)
     }
 
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         EXTENSION_PATHS.get(usize::from(self.0)).copied().unwrap_or_default()
     }
 
-    #[must_use]
     pub const fn index(self) -> u8 {
         self.0
     }
 
     /// Whether the server answers with its tokenizer alone, without running the model.
-    #[must_use]
     pub fn is_tokenizer(self) -> bool {
         self.as_str().ends_with("tokenize")
     }
@@ -70,7 +65,6 @@ impl ExtensionPath {
 
 impl ModelTraits {
     /// The engine that the configuration names.
-    #[must_use]
     pub fn engine(&self) -> Option<Engine> {
         Engine::named(self.service.as_deref()?)
     }
@@ -79,7 +73,6 @@ impl ModelTraits {
 impl Model {
     /// Whether the model is called in `dialect` once its replicas are seen to have that API. Settings that are written
     /// for chat completions rule that out.
-    #[must_use]
     pub fn detects_api(&self, dialect: Dialect) -> bool {
         self.profile.traits.engine().is_some()
             && self.dialect == Dialect::Openai

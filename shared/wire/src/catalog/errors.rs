@@ -38,13 +38,11 @@ macro_rules! meanings {
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// The name in the configuration.
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text,)* }
             }
 
             /// The code that the client gets.
-            #[must_use]
             pub const fn code(self) -> Code {
                 match self { $(Self::$variant => Code::$code,)* }
             }
@@ -87,7 +85,6 @@ meanings! {
 
 impl ErrorPatterns {
     /// Merges with `below`; these patterns are tried first.
-    #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
         let inherited = below.0.iter().filter(|pattern| !self.0.contains(pattern));
         Self(self.0.iter().chain(inherited).cloned().collect())

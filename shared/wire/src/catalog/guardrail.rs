@@ -145,7 +145,6 @@ pub enum GuardEndpoint {
 
 impl GuardEndpoint {
     /// The region in which the guard processes texts, if it is known.
-    #[must_use]
     pub fn region<'a>(&'a self, catalog: &'a Catalog) -> Option<&'a RegionName> {
         match self {
             Self::Url { region, .. } => region.as_ref(),
@@ -191,7 +190,6 @@ impl Guardrail {
     }
 
     /// The model, group or route that a `moderation` guard calls.
-    #[must_use]
     pub fn moderation_model(&self) -> Option<&ModelName> {
         match &self.external()?.api {
             GuardApi::Moderation { model, .. } => Some(model),
@@ -200,7 +198,6 @@ impl Guardrail {
     }
 
     /// The rules; empty for an external guard.
-    #[must_use]
     pub fn rules(&self) -> &[GuardrailRule] {
         match &self.kind {
             GuardrailKind::Rules(rules) => rules,

@@ -58,7 +58,6 @@ impl Issuer {
     pub const DEFAULT_ALGORITHMS: [SignatureAlgorithm; 1] = [SignatureAlgorithm::Rs256];
 
     /// An issuer with discovery and all defaults, which accepts no token yet.
-    #[must_use]
     pub fn new(name: Name, url: String) -> Self {
         Self {
             name,
@@ -81,19 +80,16 @@ impl Issuer {
     }
 
     /// Whether central fetches its keys.
-    #[must_use]
     pub const fn has_remote_keys(&self) -> bool {
         !matches!(self.key_source, KeySource::Inline(_))
     }
 
     /// Whether both get their keys from the same place.
-    #[must_use]
     pub fn has_same_source(&self, other: &Self) -> bool {
         self.url == other.url && self.key_source == other.key_source
     }
 
     /// The known signing keys, however old they are.
-    #[must_use]
     pub fn keys(&self) -> &[PublicKey] {
         match (&self.key_source, &self.fetched) {
             (KeySource::Inline(keys), _) => keys,
@@ -103,7 +99,6 @@ impl Issuer {
     }
 
     /// The time from which [`Self::keys`] are too old to be trusted.
-    #[must_use]
     pub fn keys_valid_until(&self) -> WallMs {
         match (&self.key_source, &self.fetched) {
             (KeySource::Inline(_), _) => WallMs::from_millis(u64::MAX),
@@ -113,7 +108,6 @@ impl Issuer {
     }
 
     /// The name that stands for a key in the receipts and logs of its clients; `None` if it would be too long.
-    #[must_use]
     pub fn key_name(&self) -> Option<Name> {
         format!("jwt.{}", self.name).parse().ok()
     }
@@ -197,7 +191,6 @@ impl SignatureAlgorithm {
     ];
 
     /// The value of `alg`.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Rs256 => "RS256",
@@ -213,7 +206,6 @@ impl SignatureAlgorithm {
     }
 
     /// Reads a value of `alg`. `Ed25519` is the newer name of `EdDSA` on the one supported curve.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         let name = if name == "Ed25519" { "EdDSA" } else { name };
         Self::ALL.into_iter().find(|algorithm| algorithm.as_str() == name)
@@ -281,7 +273,6 @@ pub struct DenyList {
 
 impl DenyList {
     /// Whether the list names a user, by its subject or its email address.
-    #[must_use]
     pub fn has_user(&self, subject: &str, email: Option<&str>) -> bool {
         let has_email = |email: &str| self.subjects.iter().any(|denied| denied.eq_ignore_ascii_case(email));
         self.subjects.contains(subject) || email.is_some_and(has_email)

@@ -70,19 +70,16 @@ pub struct RequestDigest(pub [u8; 16]);
 
 impl Key {
     /// The time from which edges refuse the key.
-    #[must_use]
     pub fn expires(&self) -> Option<WallMs> {
         self.lifecycle.as_ref()?.expires
     }
 
     /// Whether edges refuse the key until it is resumed.
-    #[must_use]
     pub fn is_paused(&self) -> bool {
         self.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.paused)
     }
 
     /// The replaced secret. Its overlap may be over.
-    #[must_use]
     pub fn previous(&self) -> Option<PreviousSecret> {
         self.lifecycle.as_ref()?.previous
     }
@@ -94,19 +91,16 @@ impl Key {
     }
 
     /// The request that minted the key.
-    #[must_use]
     pub fn mint(&self) -> Option<&MintRecord> {
         self.lifecycle.as_ref()?.mint.as_ref()
     }
 
     /// The origin of the current secret, unless an epoch set it.
-    #[must_use]
     pub fn issue(&self) -> Option<&SecretIssue> {
         self.lifecycle.as_ref()?.issue.as_ref()
     }
 
     /// The name in the key's client certificates; `None` if it has a secret.
-    #[must_use]
     pub fn certificate(&self) -> Option<&str> {
         self.lifecycle.as_ref()?.certificate.as_deref()
     }
@@ -117,7 +111,6 @@ impl Key {
     }
 
     /// Whether the secret with this hash authenticates the key at `now`.
-    #[must_use]
     pub fn accepts(&self, secret: &KeyHash, now: WallMs) -> bool {
         let is_previous = self.replaced().any(|previous| previous.hash == *secret && now < previous.until);
         let is_valid =

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::Operation;
 
 /// The placeholders that [`Mapping::call`] may use for an operation. Except for chat, the first is required.
-#[must_use]
 pub const fn placeholders(operation: Operation) -> &'static [&'static str] {
     match operation {
         Operation::Embeddings => &["input", "model", "dimensions"],
@@ -63,7 +62,6 @@ pub struct Mapping {
 
 impl Mapping {
     /// Whether the API responds with a stream, given whether one was `requested`.
-    #[must_use]
     pub fn streams(&self, requested: bool) -> bool {
         self.stream.as_ref().is_some_and(|stream| requested || stream.always)
     }

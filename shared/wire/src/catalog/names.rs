@@ -28,7 +28,6 @@ pub struct ModelNames {
 }
 
 impl ModelNames {
-    #[must_use]
     pub fn of(catalog: &Catalog) -> Self {
         let aliases = catalog.routes.values().flat_map(|route| &route.aliases);
         let names = catalog.models.keys().chain(catalog.groups.keys()).chain(catalog.routes.keys());
@@ -47,12 +46,10 @@ impl ModelNames {
     }
 
     /// The model that the configuration defines under this name.
-    #[must_use]
     pub fn configured(&self, name: &str) -> Option<&Model> {
         self.models.get(name)
     }
 
-    #[must_use]
     pub fn patterns(&self) -> &[ModelName] {
         &self.patterns
     }
@@ -85,14 +82,12 @@ impl ModelNames {
     }
 
     /// The wildcard model that serves `name` if no other object does, and its upstream name there.
-    #[must_use]
     pub fn locate(&self, name: &str) -> Option<(&Model, String)> {
         let of = self.models.get(self.pattern_for(name, |pattern| self.models.contains_key(pattern))?)?;
         Some((of, of.upstream_for(name)?))
     }
 
     /// Whether `dated` stays with its wildcard, although `undated` is configured.
-    #[must_use]
     pub fn is_pinned(&self, dated: &str, undated: &str) -> bool {
         self.locate(dated).is_some_and(|(of, _upstream)| {
             let is_same = self.models.get(undated).is_some_and(|model| of.is_refined_by(model));
@@ -101,14 +96,12 @@ impl ModelNames {
     }
 
     /// As [`Self::locate`], for a name in the configuration. A mistake there must be an error, so an unknown name needs a prefix.
-    #[must_use]
     pub fn locate_reference(&self, name: &str) -> Option<(&Model, String)> {
         let has_prefix = |of: &Model| of.name.covers(name) && of.name.wildcard_prefix() != Some("");
         self.locate(name).filter(|(of, _upstream)| of.knows(name) || has_prefix(of))
     }
 
     /// The model that `name` stands for in a route, a group or a budget.
-    #[must_use]
     pub fn referenced(&self, name: &str) -> Option<Model> {
         let (of, upstream) = self.locate_reference(name)?;
         let own = self.refinements(of, &upstream).next().cloned();
@@ -118,7 +111,6 @@ impl ModelNames {
 
     /// The other names whose entry in a list of allowed models also allows `name`: the same model with or without its prefix,
     /// and without its date.
-    #[must_use]
     pub fn other_spellings(&self, name: &str) -> Vec<ModelName> {
         let is_model = |name: &str| !self.routes.contains_key(name);
         let Some((of, upstream)) = self.locate(name) else { return Vec::new() };
@@ -136,7 +128,6 @@ impl ModelNames {
 
 impl Catalog {
     /// The model of this name, configured or served by a wildcard.
-    #[must_use]
     pub fn find_model(&self, name: &str) -> Option<Cow<'_, Model>> {
         match self.models.get(name) {
             Some(model) => Some(Cow::Borrowed(model)),
@@ -146,13 +137,11 @@ impl Catalog {
     }
 
     /// Whether the name is that of a group, or of a model that [`Self::find_model`] finds.
-    #[must_use]
     pub fn has_target(&self, name: &ModelName) -> bool {
         self.is_configured_target(name) || ModelNames::of(self).locate_reference(name.as_str()).is_some()
     }
 
     /// The models to which objects send calls, and which are not configured by name.
-    #[must_use]
     pub fn wildcard_targets(&self) -> BTreeSet<&ModelName> {
         let mut names: BTreeSet<_> = self.groups.values().flat_map(|group| &group.models).collect();
         for route in self.routes.values() {
@@ -171,7 +160,6 @@ impl Catalog {
     }
 
     /// The same with the models of budgets and guardrails.
-    #[must_use]
     pub fn wildcard_references(&self) -> BTreeSet<&ModelName> {
         let is_route = |name: &ModelName| {
             self.routes.values().any(|route| route.name == *name || route.aliases.contains(name))

@@ -37,14 +37,12 @@ macro_rules! kinds {
 
         impl CatalogObject {
             /// The object's kind and name.
-            #[must_use]
             pub fn id(&self) -> ObjectId {
                 match self {
                     $(Self::$kind(object) => ObjectId::$kind($(object.$part.clone()),+),)+
                 }
             }
 
-            #[must_use]
             pub const fn kind(&self) -> ObjectKind {
                 match self {
                     $(Self::$kind(_) => ObjectKind::$kind,)+
@@ -64,7 +62,6 @@ macro_rules! kinds {
             /// Every kind, in the order of exports and changes.
             pub const ALL: [Self; [$($name),+].len()] = [$(Self::$kind),+];
 
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$kind => $name,)+
@@ -72,7 +69,6 @@ macro_rules! kinds {
             }
 
             /// The name of the kind's list in a file.
-            #[must_use]
             pub const fn list_name(self) -> &'static str {
                 match self {
                     $(Self::$kind => concat!($name, "s"),)+
@@ -92,7 +88,6 @@ macro_rules! kinds {
 
         impl Catalog {
             /// A copy of one object.
-            #[must_use]
             pub fn object(&self, id: &ObjectId) -> Option<CatalogObject> {
                 Some(match id {
                     $(ObjectId::$kind($($part),+) => {
@@ -108,7 +103,6 @@ macro_rules! kinds {
             }
 
             /// The number of objects of all kinds.
-            #[must_use]
             pub fn object_count(&self) -> usize {
                 [$(self.$map.len()),+].iter().sum()
             }
@@ -159,13 +153,11 @@ kinds! {
 
 impl ObjectKind {
     /// Whether an object of this kind can belong to one tenant.
-    #[must_use]
     pub const fn has_tenant(self) -> bool {
         matches!(self, Self::App | Self::Key | Self::Budget | Self::RoleBinding)
     }
 
     /// Whether an object of this kind can list guardrails or prompts that it uses.
-    #[must_use]
     pub const fn has_uses(self) -> bool {
         matches!(self, Self::Route | Self::Tenant | Self::App | Self::Key)
     }

@@ -59,7 +59,6 @@ impl Operation {
     ];
 
     /// The path in OpenAI's API, or at servers that extend it.
-    #[must_use]
     pub const fn openai_path(self) -> Option<&'static str> {
         Some(match self {
             Self::Chat => "/v1/chat/completions",
@@ -78,7 +77,6 @@ impl Operation {
     }
 
     /// The name in files, metrics and records.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Chat => "chat",
@@ -100,31 +98,26 @@ impl Operation {
     }
 
     /// Whether the operation generates text up to a token cap in the request.
-    #[must_use]
     pub const fn is_capped(self) -> bool {
         matches!(self, Self::Chat | Self::Completions)
     }
 
     /// Whether the operation converts audio to text.
-    #[must_use]
     pub const fn takes_audio(self) -> bool {
         matches!(self, Self::Transcriptions | Self::Translations)
     }
 
     /// Whether the operation generates or edits images.
-    #[must_use]
     pub const fn generates_images(self) -> bool {
         matches!(self, Self::Images | Self::ImageEdits)
     }
 
     /// Whether requests are `multipart/form-data`.
-    #[must_use]
     pub const fn is_multipart(self) -> bool {
         self.takes_audio() || matches!(self, Self::ImageEdits)
     }
 
     /// Whether streams use server-sent events. Other operations stream their protocol's own messages.
-    #[must_use]
     pub const fn uses_sse(self) -> bool {
         !matches!(self, Self::Realtime | Self::Infer | Self::Passthrough)
     }

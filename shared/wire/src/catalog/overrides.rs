@@ -34,7 +34,6 @@ pub struct RequestOverrides {
 
 impl RequestOverrides {
     /// The overridden path of an operation, if any.
-    #[must_use]
     pub fn path(&self, operation: Operation, stream: bool) -> Option<&String> {
         match operation {
             Operation::Chat => self.stream_path.as_ref().filter(|_path| stream).or(self.chat_path.as_ref()),
@@ -44,13 +43,11 @@ impl RequestOverrides {
     }
 
     /// Whether any override affects the body.
-    #[must_use]
     pub fn changes_body(&self) -> bool {
         self.cap_field.is_some() || !self.rename.is_empty() || !self.remove.is_empty() || !self.set.is_empty()
     }
 
     /// Merges with `below`; these overrides take precedence.
-    #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
         let above = self.clone();
         let below = below.clone();

@@ -18,7 +18,6 @@ pub enum Owner {
 
 impl Owner {
     /// The name in files and responses.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Files => "files",
@@ -29,7 +28,6 @@ impl Owner {
 
 impl Change {
     /// The object that the change concerns.
-    #[must_use]
     pub fn id(&self) -> ObjectId {
         match self {
             Self::Put(object) => object.id(),
@@ -38,7 +36,6 @@ impl Change {
     }
 
     /// The change that gives an object to `owner`.
-    #[must_use]
     pub const fn set_owner(id: ObjectId, owner: Owner) -> Self {
         Self::SetOwner((id, owner))
     }
@@ -46,13 +43,11 @@ impl Change {
 
 impl Catalog {
     /// The owner of an object; [`Owner::Files`] if there is no such object.
-    #[must_use]
     pub fn owner(&self, id: &ObjectId) -> Owner {
         if self.api_owned.contains_key(id) { Owner::Api } else { Owner::Files }
     }
 
     /// Whether the object is a key of the API, or a budget of the API for such a key. These are outside the epochs.
-    #[must_use]
     pub fn is_minted(&self, id: &ObjectId) -> bool {
         let is_api_key = |name: &Name| self.owner(&ObjectId::Key(name.clone())) == Owner::Api;
         match id {

@@ -37,7 +37,6 @@ pub struct PersonalKeys {
 
 impl PersonalKeys {
     /// Whether [`Self::removed`] names a user.
-    #[must_use]
     pub fn has_removed(&self, subject: &str, email: Option<&str>) -> bool {
         self.removed.contains(subject)
             || email.is_some_and(|email| self.removed.contains(&email.to_ascii_lowercase()))
@@ -62,7 +61,6 @@ pub struct Person {
 
 impl Person {
     /// The readable name, or else the subject.
-    #[must_use]
     pub fn shown_name(&self) -> &str {
         self.name.as_deref().unwrap_or(&self.subject)
     }
@@ -70,13 +68,11 @@ impl Person {
 
 impl Key {
     /// The holder of a personal key.
-    #[must_use]
     pub fn person(&self) -> Option<&Person> {
         self.lifecycle.as_ref()?.person.as_deref()
     }
 
     /// The earlier of the key's expiry and its lapse.
-    #[must_use]
     pub fn valid_until(&self) -> Option<WallMs> {
         self.expires().into_iter().chain(self.person().map(|person| person.lapses)).min()
     }
@@ -84,13 +80,11 @@ impl Key {
 
 impl Catalog {
     /// The terms of a tenant's personal keys.
-    #[must_use]
     pub fn personal_keys(&self, tenant: &TenantName) -> Option<&Arc<PersonalKeys>> {
         self.apps.get(&(tenant.clone(), PERSONAL_APP.parse().ok()?))?.personal_keys.as_ref()
     }
 
     /// The names and patterns that a key may request, by its own list and that of personal keys; `None` for all.
-    #[must_use]
     pub fn models_of<'a>(&'a self, key: &'a Key) -> Option<Cow<'a, [ModelName]>> {
         let terms = key.person().and_then(|_person| self.personal_keys(&key.tenant));
         let shared = terms.map(|terms| terms.models.as_slice()).filter(|models| !models.is_empty());
@@ -105,7 +99,6 @@ impl Catalog {
     }
 
     /// Whether `key` is personal, and its tenant or its issuer no longer admits the person.
-    #[must_use]
     pub fn excludes_holder(&self, key: &Key) -> bool {
         let Some(Person { issuer, subject, email, .. }) = key.person() else { return false };
         let email = email.as_deref();

@@ -74,13 +74,11 @@ pub enum UnpricedAction {
 
 impl UnpricedPolicy {
     /// The treatment of the field or tool of this name.
-    #[must_use]
     pub fn action_for(&self, field: &str) -> UnpricedAction {
         if self.allowed.contains(field) { UnpricedAction::Allow } else { self.action.unwrap_or_default() }
     }
 
     /// Merges this policy over `below`. A policy with its own action inherits no exceptions.
-    #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
         match self.action {
             Some(_) => self.clone(),
@@ -142,7 +140,6 @@ impl Model {
     }
 
     /// The provider's price for unlisted models, if this model has no other.
-    #[must_use]
     pub fn estimated_price<'a>(&self, provider: &'a Provider) -> Option<&'a Price> {
         let lacks_price =
             self.price.is_none() && self.policy.is_inference() && self.dialect != super::Dialect::Mcp;
@@ -150,7 +147,6 @@ impl Model {
     }
 
     /// The maximum input tokens of one image: `image_tokens`, or else the maximum of the model's family.
-    #[must_use]
     pub fn image_bound(&self) -> Tokens {
         self.image_tokens.unwrap_or_else(|| {
             let name = self.upstream_name().to_ascii_lowercase();

@@ -21,7 +21,6 @@ pub struct UpstreamProfile {
 
 impl UpstreamProfile {
     /// Merges with `below`; this profile takes precedence.
-    #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
         Self {
             traits: self.traits.merged_over(&below.traits),
@@ -34,14 +33,12 @@ impl UpstreamProfile {
 
 impl Model {
     /// The model's profile, completed by its provider's and by the shipped traits.
-    #[must_use]
     pub fn profile_at(&self, provider: &Provider) -> Arc<UpstreamProfile> {
         let traits = self.resolved_traits(Some(provider));
         Arc::new(UpstreamProfile { traits, ..self.profile.merged_over(&provider.profile) })
     }
 
     /// The profile of a model without a provider, completed by the shipped traits.
-    #[must_use]
     pub fn own_profile(&self) -> Arc<UpstreamProfile> {
         Arc::new(UpstreamProfile {
             traits: self.resolved_traits(None),

@@ -37,7 +37,6 @@ impl fmt::Display for PromptRef {
 
 impl Catalog {
     /// The version and text that a reference stands for.
-    #[must_use]
     pub fn prompt_text(&self, reference: &PromptRef) -> Option<(u32, &Arc<str>)> {
         let prompt = self.prompts.get(&reference.name)?;
         let version = reference.version.unwrap_or(prompt.current);

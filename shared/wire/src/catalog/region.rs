@@ -23,7 +23,6 @@ pub struct Coordinates {
 
 impl Coordinates {
     /// Rounds degrees north and east. Returns `None` if they are out of range.
-    #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "rounded, and at most 1,800,000")]
     pub fn new(latitude: f64, longitude: f64) -> Option<Self> {
         let units = |degrees: f64| (degrees * UNITS_PER_DEGREE).round() as i32;
@@ -32,7 +31,6 @@ impl Coordinates {
     }
 
     /// Degrees north and east.
-    #[must_use]
     pub fn degrees(self) -> [f64; 2] {
         [self.latitude, self.longitude].map(|units| f64::from(units) / UNITS_PER_DEGREE)
     }

@@ -49,7 +49,6 @@ pub struct ResponseRules {
 
 impl ResponseRules {
     /// Merges with `below`; these settings take precedence, and headers add up.
-    #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
         let more = self.headers.iter().filter(|header| !below.headers.contains(header));
         Self {
@@ -59,7 +58,6 @@ impl ResponseRules {
     }
 
     /// Whether the operator allows the header `name` (lower case) to reach the client.
-    #[must_use]
     pub fn allows_header(&self, name: &str) -> bool {
         let matches =
             |entry: &String| entry.strip_suffix('*').map_or(entry == name, |start| name.starts_with(start));
@@ -68,14 +66,12 @@ impl ResponseRules {
 }
 
 /// Whether the upstream's header `name` (lower case) never reaches a client.
-#[must_use]
 pub fn is_reserved_header(name: &str) -> bool {
     RESERVED_HEADERS.contains(&name) || RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 impl super::Model {
     /// The space of the model's embeddings: the configured one, or else the model's name at its upstreams.
-    #[must_use]
     pub fn embedding_space(&self) -> &str {
         self.profile.response.embedding_space.as_deref().unwrap_or_else(|| self.upstream_name())
     }

@@ -29,7 +29,6 @@ impl AdminRole {
         [Self::Viewer, Self::Operator, Self::Finance, Self::Auditor, Self::Admin, Self::Member];
 
     /// The role's name in files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -42,7 +41,6 @@ impl AdminRole {
     }
 
     /// Whether the role exists in a tenant (`in_tenant`) or else in the whole mesh.
-    #[must_use]
     pub const fn has_scope(self, in_tenant: bool) -> bool {
         match self {
             Self::Viewer | Self::Operator | Self::Finance | Self::Auditor => !in_tenant,

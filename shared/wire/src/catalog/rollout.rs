@@ -65,7 +65,6 @@ impl RolloutCheck {
     ];
 
     /// The name in commands and in the admin API.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Failures => "failures",

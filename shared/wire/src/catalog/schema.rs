@@ -66,7 +66,6 @@ impl Datatype {
     ];
 
     /// The name in the protocol.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Bool => "BOOL",
@@ -87,7 +86,6 @@ impl Datatype {
     }
 
     /// The size of one element in bytes; `None` if it is variable.
-    #[must_use]
     pub const fn width(self) -> Option<usize> {
         match self {
             Self::Bool | Self::Uint8 | Self::Int8 => Some(1),

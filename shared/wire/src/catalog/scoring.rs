@@ -28,7 +28,6 @@ impl ScoreTerm {
         [Self::Quality, Self::Latency, Self::Cost, Self::Health, Self::Affinity, Self::Queue];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Quality => "quality",

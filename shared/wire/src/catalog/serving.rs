@@ -109,7 +109,6 @@ impl BalancePolicy {
         [Self::Affinity, Self::LeastOutstanding, Self::Headroom, Self::RoundRobin(()), Self::Weighted(())];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Affinity => "affinity",
@@ -135,7 +134,6 @@ impl LatchAlarm {
     pub const ALL: [Self; 2] = [Self::RegionDown, Self::Overbilling];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::RegionDown => "region_down",
@@ -166,27 +164,23 @@ pub struct ResourceProfile {
 
 impl ResourceProfile {
     /// The configuration's form of a replica that a driver started in `region`.
-    #[must_use]
     pub fn replica(&self, placed: &PlacedReplica, region: &RegionName) -> Replica {
         self.controls.replica.instantiate(&placed.name, region, &placed.url)
     }
 
     /// Whether a replica may run in some region that `residency` allows.
-    #[must_use]
     pub fn may_run_within(&self, residency: &Residency) -> bool {
         let common = self.regions.intersect(residency);
         common.regions().is_none_or(|regions| regions.iter().any(|region| self.may_run_in(region)))
     }
 
     /// Whether a replica may run in `region`.
-    #[must_use]
     pub fn may_run_in(&self, region: &RegionName) -> bool {
         self.regions.allows(region)
             && self.controls.per_region.get(region).is_none_or(|bounds| bounds.max_replicas != Some(0))
     }
 
     /// A placed replica with this profile's settings in the place of its own.
-    #[must_use]
     pub fn reconfigure(&self, replica: &Replica) -> Replica {
         self.controls.replica.instantiate(&replica.name, &replica.region, &replica.url)
     }
@@ -232,7 +226,6 @@ pub struct ReplicaTemplate {
 
 impl ReplicaTemplate {
     /// A replica with these settings.
-    #[must_use]
     pub fn instantiate(&self, name: &Name, region: &RegionName, url: &str) -> Replica {
         Replica {
             name: name.clone(),
@@ -250,13 +243,11 @@ impl ReplicaTemplate {
 
 impl Model {
     /// The settings of the replicas that the mesh starts, if it starts any.
-    #[must_use]
     pub fn replica_template(&self) -> Option<&ReplicaTemplate> {
         self.serving.placement.as_ref().map(|profile| &profile.controls.replica)
     }
 
     /// The provider that takes the overflow of the replicas, with its rates at time `at`. Requires a price.
-    #[must_use]
     pub fn overflow(&self, at: WallMs) -> Option<(&Name, Rates)> {
         Some((self.provider.as_ref()?, self.price.as_ref()?.at(at)?.rates))
     }
@@ -264,7 +255,6 @@ impl Model {
 
 impl Replica {
     /// Whether placement, rather than an operator, started the replica.
-    #[must_use]
     pub fn is_placed(&self) -> bool {
         self.name.as_str().starts_with(PLACED_PREFIX)
     }
@@ -272,7 +262,6 @@ impl Replica {
 
 impl Catalog {
     /// Whether the mesh starts the replicas of a model.
-    #[must_use]
     pub fn is_placed(&self, model: &ModelName) -> bool {
         self.models.get(model).is_some_and(|model| model.serving.placement.is_some())
     }

@@ -18,26 +18,22 @@ pub struct Residency(Option<Arc<BTreeSet<RegionName>>>);
 
 impl Residency {
     /// Whether a call may be processed in `region`. An unknown region is allowed only for unrestricted calls.
-    #[must_use]
     pub fn allows<'a>(&self, region: impl Into<Option<&'a RegionName>>) -> bool {
         self.regions().is_none_or(|regions| region.into().is_some_and(|region| regions.contains(region)))
     }
 
     /// The allowed regions; `None` allows all.
-    #[must_use]
     pub fn regions(&self) -> Option<&BTreeSet<RegionName>> {
         self.0.as_deref()
     }
 
     /// The same regions, after `from` has got the name `to`.
-    #[must_use]
     pub fn renamed(&self, from: &RegionName, to: &RegionName) -> Self {
         let Some(regions) = self.regions() else { return Self::default() };
         regions.iter().map(|region| if region == from { to.clone() } else { region.clone() }).collect()
     }
 
     /// The regions that both allow.
-    #[must_use]
     pub fn intersect(&self, other: &Self) -> Self {
         match self.regions() {
             None => other.clone(),
@@ -74,7 +70,6 @@ pub struct TenantSteering {
 
 impl TenantSteering {
     /// The residency of a call from `country`.
-    #[must_use]
     pub fn of_country(&self, country: &str) -> Residency {
         self.countries
             .get(country)
@@ -83,7 +78,6 @@ impl TenantSteering {
 
     /// The residency of work stored in `region` by a client of unknown country: the intersection of all country rules
     /// that allow `region`.
-    #[must_use]
     pub fn of_work_in(&self, region: &RegionName) -> Residency {
         self.countries
             .values()
@@ -94,7 +88,6 @@ impl TenantSteering {
 
 impl super::Catalog {
     /// Every residency that a caller can have.
-    #[must_use]
     pub fn residencies(&self) -> BTreeSet<Residency> {
         let mut all = BTreeSet::new();
         for steering in self.tenants.values().map(|tenant| &tenant.steering) {

@@ -27,7 +27,6 @@ pub struct IdGrant {
 
 impl TenantStorage {
     /// Whether a grant covers `id` at `model`.
-    #[must_use]
     pub fn is_granted(&self, id: &str, model: &Model) -> bool {
         let matches =
             |pattern: &String| pattern.strip_suffix('*').map_or(pattern == id, |start| id.starts_with(start));
@@ -39,7 +38,6 @@ impl TenantStorage {
     }
 
     /// Whether a grant names the whole `id`.
-    #[must_use]
     pub fn names(&self, id: &str) -> bool {
         self.grants.iter().flat_map(|grant| &grant.ids).any(|pattern| pattern == id)
     }

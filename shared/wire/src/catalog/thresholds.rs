@@ -58,7 +58,6 @@ impl CallFeature {
     pub const ALL: [Self; 5] = [Self::Tools, Self::Choices, Self::Reasoning, Self::Images, Self::Audio];
 
     /// The name in files, headers and records.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Tools => "tools",

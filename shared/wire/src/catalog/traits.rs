@@ -34,7 +34,6 @@ macro_rules! model_traits {
                 &[$((stringify!($name), <$kind>::KIND),)+ $((stringify!($name_3), <$kind_3>::KIND),)+];
 
             /// Merges with `below`; these settings take precedence.
-            #[must_use]
             pub fn merged_over(&self, below: &Self) -> Self {
                 Self {
                     $($name: self.$name.as_ref().or(below.$name.as_ref()).cloned(),)+
@@ -175,25 +174,21 @@ model_traits! {
 
 impl ModelTraits {
     /// Whether the model may accept images.
-    #[must_use]
     pub fn accepts_images(&self) -> bool {
         self.vision != Some(false)
     }
 
     /// Whether the model may accept tools.
-    #[must_use]
     pub fn accepts_tools(&self) -> bool {
         self.tools != Some(false)
     }
 
     /// Whether the model may have reasoning settings.
-    #[must_use]
     pub fn may_reason(&self) -> bool {
         self.reasoning.is_none_or(|accepted| accepted.items().next().is_some())
     }
 
     /// Whether the model may accept a way to control reasoning.
-    #[must_use]
     pub fn accepts_reasoning(&self, control: ReasoningControl) -> bool {
         self.reasoning.is_none_or(|accepted| accepted.contains(control))
     }

@@ -17,7 +17,6 @@ pub enum Transport {
 
 impl Transport {
     /// The transport of a URL, and whether it uses TLS.
-    #[must_use]
     pub fn from_url(url: &str) -> Option<(Self, bool)> {
         Some(match url.split_once("://")?.0 {
             "http" => (Self::Http, false),
@@ -33,13 +32,11 @@ impl Transport {
     }
 
     /// Whether requests have a configurable path.
-    #[must_use]
     pub const fn has_paths(self) -> bool {
         matches!(self, Self::Http | Self::WebSocket)
     }
 
     /// Whether connections are reused. On other transports, closing the connection is the only way to cancel a call.
-    #[must_use]
     pub const fn is_pooled(self) -> bool {
         matches!(self, Self::Http | Self::Grpc)
     }

@@ -38,7 +38,6 @@ pub struct ChainBuilder {
 
 impl ChainBuilder {
     /// Chains with different seeds share no hash.
-    #[must_use]
     pub fn new(seed: u64) -> Self {
         let (blocks, turns, checksum) = Default::default();
         Self {
@@ -81,7 +80,6 @@ impl ChainBuilder {
     }
 
     /// The chain, without a session.
-    #[must_use]
     pub fn finish(self) -> PromptChain {
         let whole = self.prefix();
         let count = self.blocks.len();

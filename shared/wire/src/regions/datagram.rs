@@ -85,7 +85,6 @@ pub enum LimitSource {
 }
 
 /// A compact identifier of a replica (FNV-1a).
-#[must_use]
 pub fn replica_key(model: &ModelName, replica: &Name) -> u64 {
     let bytes = model.as_str().bytes().chain([0]).chain(replica.as_str().bytes());
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))

@@ -105,7 +105,6 @@ pub struct PlacedReplica {
 
 impl PlacedReplica {
     /// Converts to the configuration's form of a replica.
-    #[must_use]
     pub fn replica(&self, region: &RegionName) -> Replica {
         Replica {
             name: self.name.clone(),
@@ -134,7 +133,6 @@ pub enum ReplicaStage {
 }
 
 /// The number of GPUs needed for a model's weights and cache: a power of two, as tensor parallelism requires.
-#[must_use]
 pub fn gpus_for(weights_gb: u32, cache_gb: u32, gpu_gb: u32) -> Option<u8> {
     let memory = u64::from(weights_gb) + u64::from(cache_gb);
     (0..8).map(|power| 1u8 << power).find(|gpus| u64::from(*gpus) * u64::from(gpu_gb) >= memory)

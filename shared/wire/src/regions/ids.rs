@@ -113,25 +113,21 @@ impl IdMap {
     }
 
     /// A site's ID.
-    #[must_use]
     pub fn site(&self, name: &SiteName) -> Option<Site> {
         Site::new((*self.sites.given.get(name)?).into())
     }
 
     /// A region's ID.
-    #[must_use]
     pub fn region(&self, name: &RegionName) -> Option<Site> {
         self.site(&SiteName::Region(name.clone()))
     }
 
     /// A provider's ID.
-    #[must_use]
     pub fn provider(&self, name: &Name) -> Option<Site> {
         self.site(&SiteName::Provider(name.clone()))
     }
 
     /// A site's name.
-    #[must_use]
     pub fn name(&self, site: Site) -> Option<&SiteName> {
         self.sites().find_map(|(name, other)| (other == site).then_some(name))
     }
@@ -150,7 +146,6 @@ impl IdMap {
     }
 
     /// The pool of a model that has replicas or uses placement.
-    #[must_use]
     pub fn pool(&self, model: &ModelName) -> Option<PoolId> {
         self.pools.given.get(model).copied().map(PoolId)
     }
@@ -161,7 +156,6 @@ impl IdMap {
     }
 
     /// The class of a pool's calls with this residency. If there is none, an ID that no plan contains.
-    #[must_use]
     pub fn class(&self, pool: PoolId, residency: &Residency) -> ClassId {
         ClassId(self.classes.given.get(&(pool, residency.clone())).copied().unwrap_or(u16::MAX))
     }

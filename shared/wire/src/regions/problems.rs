@@ -41,7 +41,6 @@ pub enum ReplicaProblemKind {
 
 impl ReplicaProblemKind {
     /// What happened, as a predicate of the replica.
-    #[must_use]
     pub const fn describe(self) -> &'static str {
         match self {
             Self::Dns => "cannot be resolved",
@@ -52,7 +51,6 @@ impl ReplicaProblemKind {
     }
 
     /// What an operator should do.
-    #[must_use]
     pub const fn fix(self) -> &'static str {
         match self {
             Self::Dns => {

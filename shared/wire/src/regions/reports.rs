@@ -111,7 +111,6 @@ pub enum SiteStatus {
 
 impl SiteStatus {
     /// The name in metrics and tables.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Up => "up",

@@ -14,13 +14,11 @@ impl Site {
     pub const COUNT: usize = 64;
 
     /// The site with this index, if it is in range.
-    #[must_use]
     pub fn new(index: usize) -> Option<Self> {
         u8::try_from(index).ok().filter(|_| index < Self::COUNT).map(Self)
     }
 
     /// The site's index.
-    #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
     }
@@ -45,13 +43,11 @@ impl SiteSet {
     pub const ALL: Self = Self(u64::MAX);
 
     /// The set that contains only `site`.
-    #[must_use]
     pub const fn only(site: Site) -> Self {
         Self(1 << site.0)
     }
 
     /// Whether the set contains `site`.
-    #[must_use]
     pub const fn contains(self, site: Site) -> bool {
         self.0 & Self::only(site).0 != 0
     }
@@ -62,13 +58,11 @@ impl SiteSet {
     }
 
     /// The number of sites.
-    #[must_use]
     pub const fn len(self) -> usize {
         self.0.count_ones() as usize
     }
 
     /// Whether the set is empty.
-    #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }

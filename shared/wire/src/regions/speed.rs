@@ -30,7 +30,6 @@ impl SpeedProfile {
     }
 
     /// The `configured` rates and slots if there are any, with the `learned` size of a call if there is one.
-    #[must_use]
     pub fn effective(configured: Option<Self>, learned: Option<Self>) -> Option<Self> {
         let Self { input_tokens, output_tokens, .. } = learned.or(configured)?;
         Some(Self { input_tokens, output_tokens, ..configured.or(learned)? })

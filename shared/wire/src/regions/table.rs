@@ -55,7 +55,6 @@ pub struct TableDelta {
 
 impl TrafficTable {
     /// The delta that turns `older` into this table.
-    #[must_use]
     pub fn delta_from(&self, older: &Self) -> TableDelta {
         let mut changed = self.clone();
         changed.rows.retain(|class, row| older.rows.get(class) != Some(row));
@@ -64,7 +63,6 @@ impl TrafficTable {
     }
 
     /// The table after `delta`; `None` if the delta has another base, so that the full table is needed.
-    #[must_use]
     pub fn apply_delta(&self, delta: TableDelta) -> Option<Self> {
         (delta.from == self.stamp).then(|| {
             let mut rows = self.rows.clone();
@@ -101,7 +99,6 @@ impl TrafficOrder {
     pub const MAX_DURATION: Duration = Duration::from_secs(72 * 3_600);
 
     /// The share of its calls that the site may get at central's time `at`, from 0 to 1.
-    #[must_use]
     pub fn share(&self, at: WallMs) -> f64 {
         let left = match self.kind {
             OrderKind::Drain => 1.0 - at.min(self.end()).since(self.from).div_duration_f64(DRAIN_DURATION),
@@ -116,13 +113,11 @@ impl TrafficOrder {
     }
 
     /// Whether the order has ended and all calls are back.
-    #[must_use]
     pub fn is_over(&self, at: WallMs) -> bool {
         at >= self.end().plus(RAMP_UP_DURATION)
     }
 
     /// The time at which calls begin to return.
-    #[must_use]
     pub fn end(&self) -> WallMs {
         self.until.min(self.from.plus(Self::MAX_DURATION))
     }

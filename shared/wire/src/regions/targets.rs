@@ -62,13 +62,11 @@ pub struct UpstreamFailure {
 
 impl FailureSample {
     /// Whether the client got an error of the class 4xx that no upstream is to blame for.
-    #[must_use]
     pub fn is_refusal(&self) -> bool {
         self.code.status() < 500 && self.code.blame() != Blame::Upstream
     }
 
     /// Whether this sample says at least as much about the cause as an `earlier` one.
-    #[must_use]
     pub fn supersedes(&self, earlier: &Self) -> bool {
         let rank = |sample: &Self| (!sample.is_refusal(), sample.upstream.is_some());
         rank(self) >= rank(earlier)

@@ -23,14 +23,12 @@ pub enum AgentKind {
 
 impl AgentKind {
     /// The kinds in `load`, each with its number of agents per edge.
-    #[must_use]
     pub fn of(load: &LoadSpec) -> Vec<(Self, u64)> {
         let all = [(Self::Tools, load.tool_agents), (Self::Cache, load.cache_agents)];
         all.into_iter().filter(|(_kind, count)| *count > 0).collect()
     }
 
     /// The workload's tenants, each with the limit of the strict budget of the same name, in nano-dollars.
-    #[must_use]
     pub fn tenants(self) -> Vec<(&'static str, u64)> {
         match self {
             Self::Tools => TOOL_TENANTS.map(|(name, calls)| (name, calls * TOOL_PRICE)).into(),
@@ -39,7 +37,6 @@ impl AgentKind {
     }
 
     /// The workload's objects in the form that `apply` reads.
-    #[must_use]
     pub fn catalog(self, topology: &Topology, ground: &dyn Backend) -> String {
         let each =
             |object: fn((&str, u64)) -> Value| self.tenants().into_iter().map(object).collect::<Value>();

@@ -16,7 +16,6 @@ impl Mesh {
 }
 
 /// The names of the entries of a gzipped tar archive.
-#[must_use]
 pub fn entries(archive: &Path) -> Vec<String> {
     let output = Command::new("tar").arg("-tzf").arg(archive).output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -24,7 +23,6 @@ pub fn entries(archive: &Path) -> Vec<String> {
 }
 
 /// One file of a gzipped tar archive.
-#[must_use]
 pub fn unpacked(archive: &Path, file: &str) -> Vec<u8> {
     let output = Command::new("tar").arg("-xzOf").arg(archive).arg(file).output().unwrap();
     assert!(output.status.success(), "{output:?}");

@@ -36,14 +36,12 @@ pub struct Assignment {
 
 impl Assignment {
     /// Sets the field at a dotted `path`, or removes it if `value` is null. Unlike a parsed one, it may set a secret.
-    #[must_use]
     pub fn new(path: &str, value: Value) -> Self {
         let steps = parse_path(path).unwrap_or_else(|| vec![path.to_owned()]);
         Self { path: path.to_owned(), steps, value: (!value.is_null()).then(|| DocumentNode::from(value)) }
     }
 
     /// The field's path as it was written.
-    #[must_use]
     pub fn path(&self) -> &str {
         &self.path
     }

@@ -69,7 +69,6 @@ fn copy(names: &ModelNames, name: &ModelName, next: &Catalog) -> Option<Model> {
 }
 
 /// The changes that store those of `wanted` that only a wildcard serves. A rollout keeps its state in stored models.
-#[must_use]
 pub fn stored_copies(catalog: &Catalog, wanted: &[&ModelName]) -> Vec<Change> {
     let names = ModelNames::of(catalog);
     let is_stored = |name: &ModelName| catalog.models.contains_key(name) || catalog.groups.contains_key(name);

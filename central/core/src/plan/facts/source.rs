@@ -10,7 +10,6 @@ use crate::collect::CollectOrdered as _;
 use crate::model_facts::{self, NONE, SELF_HOSTED, Service};
 
 /// The newest entries of `service` that a public wildcard has stored, unless the executable's are newer.
-#[must_use]
 pub fn newest_stored_facts<'a>(catalog: &'a Catalog, service: &Service) -> Option<&'a StoredFacts> {
     catalog
         .models

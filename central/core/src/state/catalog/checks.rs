@@ -10,13 +10,11 @@ use crate::{CommandRejection, CommandReply, StateEffect};
 
 impl ReplicatedState {
     /// The verification histories of models.
-    #[must_use]
     pub fn verifications(&self) -> &VerificationRecords {
         &self.verifications
     }
 
     /// The latest readings of providers' status feeds.
-    #[must_use]
     pub fn feed_readings(&self) -> &FeedReadings {
         &self.feed_readings
     }

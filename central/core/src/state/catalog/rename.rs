@@ -15,7 +15,6 @@ const MAX_FORMER_NAMES: usize = 16;
 
 impl ReplicatedState {
     /// The present name for each former name of a region. A former name ends when an edge registers with it.
-    #[must_use]
     pub const fn renamed_regions(&self) -> &BTreeMap<RegionName, RegionName> {
         &self.renamed_regions
     }

@@ -110,7 +110,6 @@ impl OrderRequest {
 
 impl ResolvedRoute {
     /// Whether the route leads to one model outside any group, so that there is nothing to order.
-    #[must_use]
     pub fn is_single_model(&self) -> bool {
         matches!(self.targets.as_slice(), [only] if only.order.is_none() && only.candidates.len() == 1)
             && self.inserted.is_empty()
@@ -118,14 +117,12 @@ impl ResolvedRoute {
     }
 
     /// The first model of [`Self::in_order`], if it depends on no random number and no canary.
-    #[must_use]
     pub fn leading_model(&self) -> Option<&Arc<ModelCandidate>> {
         let is_fixed = self.targets.len() == 1 || self.strategy == RouteStrategy::Ordered;
         self.targets.first().filter(|_first| is_fixed && self.inserted.is_empty())?.candidates.first()
     }
 
     /// The configured strategy: of the route, or of the group if the route has only that target.
-    #[must_use]
     pub fn strategy(&self) -> Strategy {
         match (self.targets.as_slice(), self.strategy) {
             ([only], _) if only.scoring.is_some() => Strategy::Score,
@@ -138,7 +135,6 @@ impl ResolvedRoute {
     }
 
     /// Whether [`Self::arranged`] reads more than the cost of the figures.
-    #[must_use]
     pub fn needs_measurements(&self, replacement: Option<Strategy>) -> bool {
         let of_groups = self.orders().filter_map(|order| order.selection.strategy);
         match replacement {

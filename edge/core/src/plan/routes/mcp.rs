@@ -20,7 +20,6 @@ pub struct McpRoutes {
 
 impl ModelCandidate {
     /// A copy whose only price is `call` for each call.
-    #[must_use]
     pub fn priced_per_call(&self, call: NanoUsd) -> Arc<Self> {
         let call = if self.client_provider.is_some() { NanoUsd(0) } else { call };
         let version = PriceVersion { rates: Rates { call, ..Rates::default() }, ..PriceVersion::default() };
@@ -43,19 +42,16 @@ impl McpRoutes {
     }
 
     /// The server's model and places.
-    #[must_use]
     pub const fn server(&self) -> &Arc<ModelCandidate> {
         &self.server
     }
 
     /// The server's prices and approvals.
-    #[must_use]
     pub fn settings(&self) -> &McpServer {
         &self.settings
     }
 
     /// The route of a call of `tool`, or that of any other message, which is free.
-    #[must_use]
     pub fn route(&self, tool: Option<&str>) -> &Arc<ResolvedRoute> {
         tool.and_then(|tool| self.by_price.get(&self.settings.price_of(tool))).unwrap_or(&self.free)
     }
@@ -63,7 +59,6 @@ impl McpRoutes {
 
 impl RouteTable {
     /// The MCP server of this name, live or not.
-    #[must_use]
     pub fn mcp_server(&self, name: &str) -> Option<&McpRoutes> {
         self.mcp.get(name)
     }

@@ -10,7 +10,6 @@ use super::{ModelCandidate, ResolvedRoute};
 
 impl ResolvedRoute {
     /// A copy whose placed models have the replicas that `catalog` lists, as seen from `home`.
-    #[must_use]
     pub fn with_replicas_of(&self, catalog: &Catalog, home: &RegionName) -> Self {
         let mut copy = self.clone();
         for candidate in copy.candidates_mut().filter(|one| one.model.serving.placement.is_some()) {

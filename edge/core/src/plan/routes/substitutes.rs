@@ -62,13 +62,11 @@ pub struct SubstituteGate {
 
 impl SubstituteGate {
     /// Whether the model of this index is a conditional substitute.
-    #[must_use]
     pub fn is_conditional(&self, model: usize) -> bool {
         self.waiting.iter().any(|(index, _when)| *index == model)
     }
 
     /// Whether the model may serve the call, given the conditions met so far and an `assumed` one.
-    #[must_use]
     pub fn admits(&self, model: usize, assumed: Option<SubstituteWhen>) -> bool {
         let met = assumed.map_or(self.met, |condition| self.met.with(condition));
         !self.is_conditional(model)
@@ -87,7 +85,6 @@ impl SubstituteGate {
 
     /// The condition to assume when the call has no model left. Without a recorded cause, its models are unreachable
     /// or excluded, which counts as failing.
-    #[must_use]
     pub fn default_cause(&self) -> Option<SubstituteWhen> {
         (!self.waiting.is_empty() && self.met == Conditions::default()).then_some(SubstituteWhen::Failing)
     }
@@ -95,14 +92,12 @@ impl SubstituteGate {
 
 impl ResolvedRoute {
     /// Whether the model is in the route only as a substitute.
-    #[must_use]
     pub fn is_substitute(&self, model: &ModelCandidate) -> bool {
         self.substitutes.unconditional.contains(&model.index)
             || self.substitutes.models().any(|substitute| substitute.index == model.index)
     }
 
     /// A copy without the substitutes that have a condition; `None` if there are none.
-    #[must_use]
     pub fn without_conditional_substitutes(&self) -> Option<Self> {
         let mut copy = (!self.substitutes.conditional.is_empty()).then(|| self.clone())?;
         copy.substitutes.conditional.clear();
@@ -111,7 +106,6 @@ impl ResolvedRoute {
     }
 
     /// The gate of a call for which no condition is met yet. An inserted model has the conditions of its baseline.
-    #[must_use]
     pub fn substitute_gate(&self) -> SubstituteGate {
         let inserted = self
             .inserted
@@ -174,7 +168,6 @@ impl Substitution<'_> {
 impl RouteTable {
     /// A copy of `route` with the substitutes of the `requested` name, of the route, and of its groups and models.
     /// `None` if no rule concerns the route.
-    #[must_use]
     pub fn substituted(
         &self,
         requested: &str,

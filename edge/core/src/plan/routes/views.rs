@@ -12,7 +12,6 @@ use super::{ModelCandidate, ResolvedRoute, ResolvedTarget, RouteTable};
 
 impl RouteTable {
     /// The view of tenants that no list names. `self` is the whole table of `catalog`.
-    #[must_use]
     pub fn public_view(&self, catalog: &Catalog) -> Self {
         let mut view = Self { wildcards: Arc::clone(&self.wildcards), ..Self::default() };
         view.add_models(self, catalog, None);
@@ -22,7 +21,6 @@ impl RouteTable {
     }
 
     /// The view of one tenant. `self` is the whole table of `catalog`, and `public` its public view.
-    #[must_use]
     pub fn tenant_view(&self, catalog: &Catalog, public: &Arc<Self>, tenant: &Tenant) -> Self {
         let mut view = Self {
             wildcards: Arc::clone(&self.wildcards),
@@ -64,19 +62,16 @@ impl RouteTable {
     }
 
     /// The configured route of this name, unless the table lacks it or leaves it to the public view.
-    #[must_use]
     pub fn own_route(&self, name: &ModelName) -> Option<&Arc<ResolvedRoute>> {
         self.by_name.get(name).filter(|_route| self.routes.contains(name))
     }
 
     /// Whether the configured route of this name is offered.
-    #[must_use]
     pub fn has_route(&self, name: &ModelName) -> bool {
         self.routes.contains(name) || self.public.as_ref().is_some_and(|public| public.routes.contains(name))
     }
 
     /// Whether the tenant's `models` lead to the model without rules and substitutes.
-    #[must_use]
     pub fn is_within_list(&self, candidate: &ModelCandidate) -> bool {
         let leads_to_it = |name: &ModelName| {
             let route = self.find_unlisted(name.as_str());

@@ -174,7 +174,6 @@ impl RouteTable {
     }
 
     /// Whether a wildcard has an entry for `name`, so that no client can have made it up.
-    #[must_use]
     pub fn is_known_name(&self, name: &str) -> bool {
         self.wildcards.known.get(name).is_some()
     }
@@ -185,7 +184,6 @@ impl RouteTable {
     }
 
     /// The other names whose entry in a list of allowed models also allows `name`.
-    #[must_use]
     pub fn other_spellings(&self, name: &str) -> Vec<ModelName> {
         let names = &self.wildcards.names;
         let is_model = |name: &str| {
@@ -207,7 +205,6 @@ impl RouteTable {
 
     /// The current models that wildcards know and that are not configured by name: each one's full name, with its short
     /// name if it has one.
-    #[must_use]
     pub fn known_names(&self) -> BTreeMap<String, Option<&str>> {
         let mut names: BTreeMap<String, Option<&str>> = BTreeMap::new();
         for pattern in self.wildcards.names.patterns() {
@@ -229,7 +226,6 @@ impl RouteTable {
     }
 
     /// The pattern that resolves `name`; `None` if the name is configured itself, or unknown.
-    #[must_use]
     pub fn pattern_of(&self, name: &str) -> Option<&ModelName> {
         self.wildcards.names.patterns().first()?;
         let is_exact = !name.ends_with(wildcard::WILDCARD) && self.exact(name).is_some();

@@ -49,14 +49,12 @@ pub struct PassthroughTagger {
 
 impl PassthroughTagger {
     /// A tagger for a route with several families. `None` if the target's signatures stay untagged.
-    #[must_use]
     pub fn new(target: HistoryTarget<'_>) -> Option<Self> {
         let issuer = target.needs_tag().then(|| target.issuer().to_owned())?;
         Some(Self { client: target.client, issuer, is_signing: false })
     }
 
     /// Tags a non-streaming response.
-    #[must_use]
     pub fn tag_body(&self, body: &Bytes) -> Bytes {
         if !self.may_be_signed(body) {
             return body.clone();
@@ -98,7 +96,6 @@ impl PassthroughTagger {
     }
 
     /// Tags the next complete events of a stream.
-    #[must_use]
     pub fn tag_events(&mut self, events: &Bytes) -> Bytes {
         if !self.may_be_signed(events) {
             return events.clone();
@@ -141,7 +138,6 @@ fn signature_field(block: &ObjectView<'_>) -> Option<&'static str> {
 
 /// Prepares a passthrough request, before its other history edits, so that the target gets only its own signatures.
 /// `is_mixed` is whether the route has several families.
-#[must_use]
 pub fn separate_issuers(
     body: &IndexedJson,
     target: HistoryTarget<'_>,

@@ -21,7 +21,6 @@ const HOSTED_CALLS: [&str; 5] =
     ["web_search_call", "file_search_call", "image_generation_call", "code_interpreter_call", "mcp_call"];
 
 /// Returns `body`, a request in the API of `target`, without earlier reasoning. `None` if it has none.
-#[must_use]
 pub fn without_reasoning(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -> Option<Bytes> {
     let json = IndexedJson::new(body.clone());
     let mut editor = JsonEditor::new(&json);

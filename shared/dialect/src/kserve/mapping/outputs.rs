@@ -10,7 +10,6 @@ use wire::catalog::schema::Datatype;
 use crate::kserve::{InferMessage, InferTensor};
 
 /// Writes the response of the generic endpoint. Returns `None` if an output is missing or does not have its format.
-#[must_use]
 pub fn write_outputs(model: &str, mapping: &TensorMapping, response: &InferMessage) -> Option<String> {
     let member = |field: &str, json: Option<String>| Some(format!("{}:{}", json!(field), json?));
     let members: Option<Vec<String>> = if mapping.outputs.is_empty() {

@@ -84,13 +84,11 @@ impl TranscriptRequest {
     }
 
     /// Whether the request asks for the times of words, which `mapping` does not have.
-    #[must_use]
     pub fn lacks_words(&self, mapping: &TensorMapping) -> bool {
         self.wants_words && !mapping.outputs.iter().any(|output| WORD_FIELDS.contains(&output.field.as_str()))
     }
 
     /// The response's `Content-Type`.
-    #[must_use]
     pub const fn media_type(&self) -> &'static str {
         match self.format {
             TranscriptFormat::Json | TranscriptFormat::VerboseJson => "application/json",
@@ -101,7 +99,6 @@ impl TranscriptRequest {
     }
 
     /// Writes the response. Returns `None` if an output is missing or has the wrong type or length.
-    #[must_use]
     pub fn write(&self, mapping: &TensorMapping, response: &InferMessage) -> Option<Bytes> {
         let mut outputs = Map::new();
         for binding in &mapping.outputs {

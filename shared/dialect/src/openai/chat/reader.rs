@@ -73,7 +73,6 @@ impl OpenaiStreamReader {
     }
 
     /// Whether every choice has a finish reason, or the end marker was received.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         self.ended || (!self.choices.is_empty() && self.choices.values().all(OpenaiChoiceState::has_ended))
     }

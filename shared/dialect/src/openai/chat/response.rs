@@ -177,7 +177,6 @@ pub(super) fn usage_object(usage: &ReportedUsage) -> Value {
 }
 
 /// Writes a non-streaming response for a client.
-#[must_use]
 pub fn write_response(answer: &ChatResponse, stamp: &OpenaiResponseDefaults<'_>) -> Vec<u8> {
     let ChatResponse { id, model, created, choices, usage, service_tier } = answer;
     let id = if id.is_empty() { stamp.id } else { id };

@@ -9,7 +9,6 @@ const STORED_MEDIA: &str = "refers to a file stored at another provider; send th
 const NO_PARAMETER: &str = "this API has no such parameter";
 
 /// Returns how an upstream of this API supports a feature.
-#[must_use]
 pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     match feature {
         ApiFeature::SystemMidway
@@ -63,7 +62,6 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
 }
 
 /// Returns a feature's field path in a client's request; empty if this API has no such field.
-#[must_use]
 pub const fn field_path(feature: ApiFeature) -> &'static str {
     match feature {
         ApiFeature::SystemMidway | ApiFeature::Prefill => "messages[].role",

@@ -42,7 +42,6 @@ enum OpenaiOpenPart {
 
 impl OpenaiStreamWriter {
     /// Creates a writer for one stream.
-    #[must_use]
     pub fn new(stamp: &OpenaiResponseDefaults<'_>, include_usage: bool) -> Self {
         Self {
             id: stamp.id.to_owned(),

@@ -14,14 +14,12 @@ const MAX_MATCHED_CHARS: usize = 4_096;
 
 impl UpstreamError {
     /// The code that the built-in patterns give the error, if it is more specific than an HTTP status.
-    #[must_use]
     pub fn error_code(&self) -> Option<Code> {
         self.meaning(self.status.unwrap_or(500), &ErrorPatterns::default(), None).map(ErrorMeaning::code)
     }
 
     /// The meaning of the error that came with `status`. `request` is the body and the header values that were sent, if
     /// they are still known.
-    #[must_use]
     pub fn meaning(
         &self,
         status: u16,

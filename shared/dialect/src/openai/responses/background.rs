@@ -28,7 +28,6 @@ pub struct EventSummary {
 
 impl EventSummary {
     /// `None` for a comment.
-    #[must_use]
     pub fn of(event: &[u8]) -> Option<Self> {
         let data = data(event);
         let payload = RawObject::parse(&data)?;
@@ -41,7 +40,6 @@ impl EventSummary {
 }
 
 /// The id of the event's response, if its provider runs it in the background. The id is safe in a path.
-#[must_use]
 pub fn provider_id(event: &[u8]) -> Option<String> {
     memmem::find(event, b"\"background\"")?;
     let response = EventSummary::of(event)?.response.filter(|response| is_background(response))?;
@@ -51,19 +49,16 @@ pub fn provider_id(event: &[u8]) -> Option<String> {
 }
 
 /// Whether a response object has `background: true`.
-#[must_use]
 pub fn is_background(response: &[u8]) -> bool {
     RawObject::parse(response).is_some_and(|members| members.get("background") == Some(b"true"))
 }
 
 /// The `status` of a response object.
-#[must_use]
 pub fn status(response: &[u8]) -> Option<String> {
     RawObject::parse(response)?.string("status")
 }
 
 /// A queued response with the members that OpenAI's SDKs require.
-#[must_use]
 pub fn queued(id: &str, model: &str, created_s: u64) -> Bytes {
     let response = json!({
         "id": id, "object": "response", "created_at": created_s, "status": "queued", "background": true, "model": model,
@@ -74,7 +69,6 @@ pub fn queued(id: &str, model: &str, created_s: u64) -> Bytes {
 }
 
 /// The response with another status, and with an error if there is a `failure` to describe.
-#[must_use]
 pub fn with_status(response: &[u8], status: &str, failure: Option<&str>) -> Bytes {
     let mut members = RawObject::parse(response).unwrap_or_default();
     members.set("status", quoted(status));
@@ -85,7 +79,6 @@ pub fn with_status(response: &[u8], status: &str, failure: Option<&str>) -> Byte
 }
 
 /// An event that carries `response`.
-#[must_use]
 pub fn event(kind: &str, number: u64, response: &[u8]) -> Bytes {
     let mut payload = RawObject::default();
     payload.set("type", quoted(kind));
@@ -94,7 +87,6 @@ pub fn event(kind: &str, number: u64, response: &[u8]) -> Bytes {
 }
 
 /// The last event of a response that has ended. The API has no event for a cancellation, so that counts as incomplete.
-#[must_use]
 pub fn final_event(number: u64, response: &[u8]) -> Bytes {
     let kind = match status(response).as_deref() {
         Some("completed") => "response.completed",
@@ -106,7 +98,6 @@ pub fn final_event(number: u64, response: &[u8]) -> Bytes {
 
 /// A comment with the `error` or the cancellation of a response, if any. The gateway replaces an upstream's failed event
 /// with its own, and [`BackgroundStream`] restores the reason from this comment if the request was at fault.
-#[must_use]
 pub fn error_comment(response: &[u8]) -> Vec<u8> {
     if status(response).is_some_and(|status| status == "cancelled") {
         return CANCELLED_COMMENT.to_vec();
@@ -130,19 +121,16 @@ pub struct BackgroundStream {
 
 impl BackgroundStream {
     /// `queued` has the id that applies unless a provider gives its own first.
-    #[must_use]
     pub const fn new(queued: Bytes) -> Self {
         Self { first: queued, written: 0, has_ended: false, provider_error: None }
     }
 
     /// Whether the first event is written.
-    #[must_use]
     pub const fn has_begun(&self) -> bool {
         self.written > 0
     }
 
     /// Whether the final event is written.
-    #[must_use]
     pub const fn has_ended(&self) -> bool {
         self.has_ended
     }

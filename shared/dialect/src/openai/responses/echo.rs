@@ -17,7 +17,6 @@ pub struct EchoedSettings {
 
 impl EchoedSettings {
     /// Captures the settings of a call.
-    #[must_use]
     pub fn from_call(call: &ChatCall) -> Self {
         let declared = call.client_tools.declared();
         let functions = call.tools.iter().filter(|_tool| declared.get("tools").is_none());

@@ -3,7 +3,6 @@
 use crate::canon::ApiFeature;
 
 /// Returns a feature's field path in a client's request; empty if this API has no such field.
-#[must_use]
 pub const fn field_path(feature: ApiFeature) -> &'static str {
     match feature {
         ApiFeature::SystemMidway | ApiFeature::Prefill => "input[].role",

@@ -32,7 +32,6 @@ impl StreamPosition {
     }
 
     /// Gives the events of [`super::error_event`] the response's id, and the next numbers unless they have those.
-    #[must_use]
     pub fn continue_with(&self, events: &Bytes) -> Bytes {
         let mut out = Vec::new();
         let mut first_number = None;

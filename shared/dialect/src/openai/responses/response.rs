@@ -7,7 +7,6 @@ use crate::ResponseDefaults;
 use crate::canon::{ChatEvent, ChatResponse, ReportedUsage, StopReason, response_to_events};
 
 /// Writes a response. Only the first choice is written, since this API cannot request more.
-#[must_use]
 pub fn write_response(answer: &ChatResponse, stamp: &ResponseDefaults) -> Vec<u8> {
     let stop = answer.choices.first().and_then(|choice| choice.stop.clone());
     let mut response = ResponseObject {

@@ -111,7 +111,6 @@ impl ClientTool {
 
 impl ClientTools {
     /// Whether all tools are plain functions.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_none()
     }

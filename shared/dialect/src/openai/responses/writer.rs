@@ -44,7 +44,6 @@ pub struct ResponsesStreamWriter {
 
 impl ResponsesStreamWriter {
     /// Creates a writer for one stream.
-    #[must_use]
     pub fn new(stamp: &ResponseDefaults) -> Self {
         let response = ResponseObject::new(stamp);
         let sequence = EventSequencer::default();
@@ -89,7 +88,6 @@ impl ResponsesStreamWriter {
     }
 
     /// Whether the output exceeds the retention limit. After that, only [`Self::fail`] writes anything.
-    #[must_use]
     pub const fn is_full(&self) -> bool {
         self.retained_bytes > MAX_RETAINED_BYTES
     }
@@ -204,7 +202,6 @@ impl ResponsesStreamWriter {
 }
 
 /// The events that end a failed stream whose response object is unknown. Some clients act only on `response.failed`.
-#[must_use]
 pub fn error_event(code: Code, message: &str) -> Bytes {
     let mut sequence = EventSequencer::default();
     let mut out = Vec::new();

@@ -21,14 +21,12 @@ pub struct ModelBindings {
 
 impl ModelNames {
     /// The wildcard of the same provider that a configured model belongs to.
-    #[must_use]
     pub fn wildcard_of(&self, model: &Model) -> Option<&Model> {
         self.wildcard_for(model).filter(|of| of.is_refined_by(model) || model.inherits_settings())
     }
 
     /// The wildcard of the same provider that serves the upstream model of `model`. One with its prefix is first, and then the
     /// narrowest.
-    #[must_use]
     pub fn wildcard_for(&self, model: &Model) -> Option<&Model> {
         self.serving(model).min_by_key(|of| {
             (
@@ -50,7 +48,6 @@ impl ModelNames {
     }
 
     /// The model `upstream` of a wildcard, with the audience, status and typed price that it has under other names.
-    #[must_use]
     pub fn instance(&self, of: &Model, upstream: &str) -> Model {
         let mut model = of.instance(upstream.to_owned());
         let mut related = self.related(&model);
@@ -93,7 +90,6 @@ impl ModelNames {
 
     /// The configured models that restrict `model`, which is configured or an instance: those of its upstream model, or else
     /// those of another version, or else a narrower wildcard.
-    #[must_use]
     pub fn related(&self, model: &Model) -> Vec<&Model> {
         let of_version = |version: &String| self.with_upstream(model, version).collect::<Vec<_>>();
         let found = self.versions(model).iter().map(of_version).find(|same| !same.is_empty());
@@ -101,7 +97,6 @@ impl ModelNames {
     }
 
     /// The bindings of a model that is configured or an instance.
-    #[must_use]
     pub fn bindings(&self, model: &Model) -> ModelBindings {
         let is_instance = model.name.is_pattern();
         let of = if is_instance { self.models.get(&model.name) } else { self.wildcard_of(model) };

@@ -15,7 +15,6 @@ pub struct Audience(pub BTreeSet<TenantName>);
 
 impl Audience {
     /// Whether only some tenants may use the object.
-    #[must_use]
     pub fn is_private(&self) -> bool {
         !self.0.is_empty()
     }
@@ -27,28 +26,24 @@ impl Audience {
 
 impl Catalog {
     /// Whether `tenant` may use the model. An adapter also runs its base, so both must admit the tenant.
-    #[must_use]
     pub fn offers_model(&self, model: &Model, tenant: Option<&TenantName>) -> bool {
         let base = model.policy.lora.as_ref().and_then(|lora| self.models.get(&lora.base));
         model.policy.audience.admits(tenant) && base.is_none_or(|base| base.policy.audience.admits(tenant))
     }
 
     /// Whether `tenant` may use the group and one of its models.
-    #[must_use]
     pub fn offers_group(&self, group: &ModelGroup, tenant: Option<&TenantName>) -> bool {
         let mut models = group.models.iter().filter_map(|name| self.find_model(name.as_str()));
         group.policy.audience.admits(tenant) && models.any(|model| self.offers_model(&model, tenant))
     }
 
     /// Whether `tenant` may use the model or group of this name.
-    #[must_use]
     pub fn offers_target(&self, name: &ModelName, tenant: Option<&TenantName>) -> bool {
         self.find_model(name.as_str()).is_some_and(|model| self.offers_model(&model, tenant))
             || self.groups.get(name).is_some_and(|group| self.offers_group(group, tenant))
     }
 
     /// Whether `tenant` may use the route and one of its targets.
-    #[must_use]
     pub fn offers_route(&self, route: &Route, tenant: Option<&TenantName>) -> bool {
         route.policy.audience.admits(tenant)
             && route.targets.iter().any(|target| self.offers_target(&target.model, tenant))

@@ -17,7 +17,6 @@ pub struct CertificateTrust {
 
 /// The hash under which a key is known by the name in its certificates, given the SHA-256 of that name. It is the
 /// complement, so that no secret has this hash, not even the name itself.
-#[must_use]
 pub fn certificate_key(name_digest: KeyHash) -> KeyHash {
     KeyHash(name_digest.0.map(|byte| !byte))
 }

@@ -27,7 +27,6 @@ impl DnsRecords {
     pub const ALL: [Self; 4] = [Self::A, Self::Aaaa, Self::Ip, Self::Srv];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::A => "a",
@@ -63,20 +62,17 @@ impl Replica {
     pub const MAX_DISCOVERING_NAME: usize = 40;
 
     /// Whether it stands for the servers of a DNS name.
-    #[must_use]
     pub fn is_discovering(&self) -> bool {
         self.policy.discover.is_some()
     }
 
     /// Whether `name` is this replica, or one of those that it stands for.
-    #[must_use]
     pub fn includes(&self, name: &Name) -> bool {
         let rest = name.as_str().strip_prefix(self.name.as_str());
         rest.is_some_and(|rest| rest.is_empty() || (self.is_discovering() && rest.starts_with('.')))
     }
 
     /// The replica at one endpoint. Its name depends only on the address, so all nodes agree on it.
-    #[must_use]
     pub fn at_endpoint(&self, model: &ModelName, endpoint: &DnsEndpoint) -> Option<Self> {
         let address = format!("{}-{}", endpoint.address.ip(), endpoint.address.port()).replace(':', "_");
         let hashed =
@@ -94,7 +90,6 @@ impl Replica {
 impl Catalog {
     /// A copy in which the discovered replicas replace the configured ones, for counting them. The first answer with
     /// endpoints counts for each.
-    #[must_use]
     pub fn with_discovered<'a>(&self, answers: impl Iterator<Item = &'a DiscoveredReplicas>) -> Self {
         let mut expanded = self.clone();
         for answer in answers.filter(|answer| !answer.endpoints.is_empty()) {

@@ -59,7 +59,6 @@ pub enum InputSource {
 
 impl InputSource {
     /// Whether this is the request's content.
-    #[must_use]
     pub const fn is_content(&self) -> bool {
         matches!(self, Self::Bytes | Self::Samples)
     }

@@ -25,7 +25,6 @@ impl ModelStatus {
     pub const ALL: [Self; 4] = [Self::Draft, Self::Active, Self::Deprecated, Self::Disabled];
 
     /// The name in configuration files and model listings.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -59,7 +58,6 @@ pub enum NotLive {
 
 impl NotLive {
     /// The reason as a predicate of the model, such as "is disabled".
-    #[must_use]
     pub const fn describe(self) -> &'static str {
         match self {
             Self::Draft => "is a draft",
@@ -71,7 +69,6 @@ impl NotLive {
 
 impl Model {
     /// The reason why the model takes no requests from clients; `None` if it is live.
-    #[must_use]
     pub fn not_live(&self) -> Option<NotLive> {
         match self.policy.lifecycle.status {
             ModelStatus::Draft => Some(NotLive::Draft),

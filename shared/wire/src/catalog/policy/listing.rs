@@ -21,26 +21,22 @@ pub const INHERITED: &str = "inherited";
 pub const FAMILIES: [&str; 4] = ["gpt-", "claude-", "gemini-", "grok-"];
 
 /// The name's entry in [`FAMILIES`].
-#[must_use]
 pub fn family(name: &str) -> Option<&'static str> {
     FAMILIES.into_iter().find(|start| name.starts_with(start) && !name.starts_with("gpt-oss"))
 }
 
 /// The catalogue's name for a fine-tune (`ft:BASE:OWNER:…`) or for a reseller's variant (`MAKER/MODEL:nitro`).
-#[must_use]
 pub fn entry_name(name: &str) -> &str {
     let variant = || name.rsplit_once(':').map(|(model, _tag)| model).filter(|model| model.contains('/'));
     fine_tune_base(name).or_else(variant).unwrap_or(name)
 }
 
 /// The part `ft:BASE` of a fine-tune's name.
-#[must_use]
 pub fn fine_tune_base(name: &str) -> Option<&str> {
     name.get(..name.strip_prefix("ft:")?.find(':')? + "ft:".len())
 }
 
 /// Whether a local Ollama forwards this name to its hosted service.
-#[must_use]
 pub fn has_cloud_tag(name: &str) -> bool {
     name.rsplit_once(':').is_some_and(|(_name, tag)| tag == "cloud" || tag.ends_with("-cloud"))
 }
@@ -75,14 +71,12 @@ pub struct StoredFacts {
 
 impl StoredFacts {
     /// The entry that prices an upstream model.
-    #[must_use]
     pub fn entry(&self, upstream: &str) -> Option<&ModelFacts> {
         let any = (!has_cloud_tag(upstream)).then_some(ANY_NAME);
         [Some(upstream), fine_tune_base(upstream), any].into_iter().find_map(|name| self.models.get(name?))
     }
 
     /// Whether a model's field comes from this copy.
-    #[must_use]
     pub fn fills(&self, field: &str) -> bool {
         self.filled.iter().any(|one| one == field)
     }
@@ -103,25 +97,21 @@ pub struct ModelFacts {
 
 impl Model {
     /// Whether the model's settings are laid over those of its wildcard.
-    #[must_use]
     pub fn inherits_settings(&self) -> bool {
         self.stored_facts().is_some_and(|stored| stored.fills(INHERITED))
     }
 
     /// The model's copy of catalogue entries.
-    #[must_use]
     pub fn stored_facts(&self) -> Option<&StoredFacts> {
         self.policy.registry.catalogue.stored.as_deref()
     }
 
     /// Whether the model has a price, or is a wildcard that has one for some names.
-    #[must_use]
     pub fn has_prices(&self) -> bool {
         self.price.is_some() || self.stored_facts().is_some_and(|stored| !stored.models.is_empty())
     }
 
     /// Whether the model has a price other than the catalogue's.
-    #[must_use]
     pub fn has_typed_price(&self) -> bool {
         let listed = self
             .stored_facts()
@@ -130,7 +120,6 @@ impl Model {
     }
 
     /// The part of an upstream name that a wildcard's `*` stands for.
-    #[must_use]
     pub fn matched_part<'a>(&self, upstream: &'a str) -> Option<&'a str> {
         let (before, after) = self.upstream_name().split_once(WILDCARD)?;
         upstream.strip_circumfix(before, after).filter(|part| !part.is_empty())
@@ -143,20 +132,17 @@ impl Model {
     }
 
     /// Whether the model is a wildcard that answers to `name` without its prefix.
-    #[must_use]
     pub fn has_short_name(&self, name: &str) -> bool {
         self.has_short_names()
             && name != ANY_NAME
             && self.stored_facts().is_some_and(|stored| stored.models.contains_key(name))
     }
 
-    #[must_use]
     pub fn has_short_names(&self) -> bool {
         self.policy.registry.catalogue.short_names
     }
 
     /// As [`Self::has_short_name`], also for the fine-tunes, variants and new family members of known models.
-    #[must_use]
     pub fn takes_short_name(&self, name: &str) -> bool {
         let has_family = |(stored, start): (&StoredFacts, &str)| {
             let later = stored.models.range::<str, _>((Bound::Included(start), Bound::Unbounded));
@@ -170,7 +156,6 @@ impl Model {
     }
 
     /// Whether a wildcard has an entry for a name that it serves.
-    #[must_use]
     pub fn knows(&self, name: &str) -> bool {
         self.stored_facts().zip(self.upstream_for(name)).is_some_and(|(stored, upstream)| {
             stored.models.contains_key(&upstream) || stored.models.contains_key(entry_name(&upstream))
@@ -178,20 +163,17 @@ impl Model {
     }
 
     /// Whether the name is in [`StoredFacts::kept`].
-    #[must_use]
     pub fn has_kept(&self, name: &str) -> bool {
         self.stored_facts().is_some_and(|stored| stored.kept.contains(name))
     }
 
     /// A wildcard's upstream name for a full or short name; `None` if it is not valid.
-    #[must_use]
     pub fn upstream_for(&self, name: &str) -> Option<String> {
         let part = name.strip_prefix(self.name.wildcard_prefix()?).or_else(|| self.matched_part(name))?;
         wildcard::fill(self.upstream_name(), part)
     }
 
     /// The name of a wildcard's upstream model with its prefix.
-    #[must_use]
     pub fn full_name(&self, upstream: &str) -> Option<ModelName> {
         [self.name.wildcard_prefix()?, self.matched_part(upstream)?].concat().parse().ok()
     }
@@ -204,7 +186,6 @@ impl Model {
     }
 
     /// Whether `model` defines a model of this wildcard under that model's own name, and not under a second one.
-    #[must_use]
     pub fn is_refined_by(&self, model: &Self) -> bool {
         let upstream = model.upstream_name();
         self.provider.is_some()
@@ -216,7 +197,6 @@ impl Model {
     }
 
     /// A wildcard as the model of one upstream name. Its own price wins, and its limits and operations narrow the entry's.
-    #[must_use]
     pub fn instance(&self, upstream: String) -> Self {
         let facts = self.stored_facts().and_then(|stored| stored.entry(&upstream));
         let mut model = Self { upstream_model: Some(upstream), ..self.clone() };

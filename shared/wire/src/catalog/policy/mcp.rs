@@ -45,7 +45,6 @@ impl Default for McpServer {
 
 impl McpServer {
     /// The price of one call of `tool`.
-    #[must_use]
     pub fn price_of(&self, tool: &str) -> NanoUsd {
         self.prices.get(tool).copied().unwrap_or(self.default_price)
     }

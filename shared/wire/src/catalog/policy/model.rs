@@ -39,7 +39,6 @@ pub struct ModelPolicy {
 
 impl ModelPolicy {
     /// Whether the model is neither an MCP server nor a passthrough route.
-    #[must_use]
     pub const fn is_inference(&self) -> bool {
         self.mcp.is_none() && self.passthrough.is_none()
     }

@@ -32,7 +32,6 @@ impl Override {
     ];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::ConnectTimeout => "connect_timeout",

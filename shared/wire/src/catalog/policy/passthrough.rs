@@ -36,7 +36,6 @@ pub struct PassthroughPath {
 
 impl PassthroughRoute {
     /// The entry that allows a request. `path` is percent-decoded, and the upstream must get it in this form.
-    #[must_use]
     pub fn find(&self, method: &str, path: &str) -> Option<&PassthroughPath> {
         let mut listed = self.paths.iter().filter(|one| one.methods.iter().any(|own| own == method));
         is_normal(path).then(|| listed.find(|one| matches(&one.path, path)))?
@@ -44,7 +43,6 @@ impl PassthroughRoute {
 }
 
 /// Whether `text` is a path whose segments may be `*` or `*:verb`, and whose last segment may be `**`.
-#[must_use]
 pub fn is_pattern(text: &str) -> bool {
     let single = text.strip_suffix("/**").map_or_else(|| text.to_owned(), |start| format!("{start}/*"));
     let filled = single.split('/').map(|segment| match segment.strip_prefix('*') {

@@ -42,7 +42,6 @@ impl PrefillStyle {
     pub const ALL: [Self; 3] = [Self::LlamaCpp, Self::Vllm, Self::Anthropic];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::LlamaCpp => "llama.cpp",
@@ -52,7 +51,6 @@ impl PrefillStyle {
     }
 
     /// The API in which the prefill is sent.
-    #[must_use]
     pub const fn dialect(self) -> Dialect {
         match self {
             Self::LlamaCpp | Self::Vllm => Dialect::Openai,

@@ -17,7 +17,6 @@ pub struct ProviderPolicy {
 
 impl ProviderPolicy {
     /// The outage that the provider's status feed reports now.
-    #[must_use]
     pub fn outage(&self) -> Option<&str> {
         self.status_feed.as_ref()?.outage.as_deref()
     }
@@ -57,7 +56,6 @@ impl ServiceStatus {
     pub const ALL: [Self; 4] = [Self::Operational, Self::Degraded, Self::PartialOutage, Self::MajorOutage];
 
     /// The name in configuration files and feeds.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Operational => "operational",

@@ -17,7 +17,6 @@ impl ProviderTool {
     pub const ALL: [Self; 2] = [Self::Mcp, Self::Web];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Mcp => "mcp",
@@ -26,7 +25,6 @@ impl ProviderTool {
     }
 
     /// Whether a caller may use the tool if its tenant has no `provider_tools`.
-    #[must_use]
     pub const fn is_allowed_by_default(self, has_residency: bool, has_mcp_list: bool) -> bool {
         match self {
             Self::Mcp => !has_residency && !has_mcp_list,

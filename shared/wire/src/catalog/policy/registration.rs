@@ -62,7 +62,6 @@ pub struct ReplicaRegistration {
 
 impl Model {
     /// The registration token with this hash.
-    #[must_use]
     pub fn registration_token(&self, hash: &KeyHash) -> Option<&RegistrationToken> {
         self.policy.registration.as_ref()?.tokens.iter().find(|token| token.hash == *hash)
     }

@@ -41,7 +41,6 @@ impl BillingUnit {
     pub const ALL: [Self; 4] = [Self::Token, Self::Image, Self::Second, Self::Call];
 
     /// The name in configuration files and model listings.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Token => "token",
@@ -52,7 +51,6 @@ impl BillingUnit {
     }
 
     /// Whether `rates` charge for this unit.
-    #[must_use]
     pub fn is_charged_by(self, rates: &Rates) -> bool {
         match self {
             Self::Token => {

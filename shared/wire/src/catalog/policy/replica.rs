@@ -55,7 +55,6 @@ impl ReplicaPolicy {
     pub const MAX_TAGS: usize = 16;
 
     /// Whether the replica has every one of the `required` tags, with the same value.
-    #[must_use]
     pub fn has_tags(&self, required: &ReplicaTags) -> bool {
         required.iter().all(|(name, value)| self.tags.get(name) == Some(value))
     }
@@ -63,7 +62,6 @@ impl ReplicaPolicy {
 
 impl Replica {
     /// Whether the server registered itself, rather than being configured or placed.
-    #[must_use]
     pub fn is_registered(&self) -> bool {
         self.policy.registration.is_some()
     }

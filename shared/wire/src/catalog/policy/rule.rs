@@ -65,7 +65,6 @@ impl RuleException {
         [Self::NextRule, Self::LastResort, Self::Substitutes, Self::Canaries, Self::Shadow, Self::Moderation];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NextRule => "next_rule",
@@ -80,7 +79,6 @@ impl RuleException {
 
 impl Rule {
     /// A rule that matches every call and has no action.
-    #[must_use]
     pub const fn named(name: Name) -> Self {
         Self {
             name,
@@ -100,7 +98,6 @@ impl Rule {
     }
 
     /// Whether a matching call may reach other models than the rule's own targets in this way.
-    #[must_use]
     pub fn allows(&self, exception: RuleException) -> bool {
         self.targets.is_empty() || self.exceptions.contains(&exception)
     }
@@ -128,7 +125,6 @@ pub struct RouteRules {
 
 impl RouteRules {
     /// Every rule, each before its nested rules, with its field path such as `rules[1].rules[0]`.
-    #[must_use]
     pub fn with_paths(&self) -> Vec<(String, &Rule)> {
         fn children<'a>(prefix: &str, rules: &'a [Rule]) -> Vec<(String, &'a Rule)> {
             rules.iter().enumerate().rev().map(|(at, rule)| (format!("{prefix}rules[{at}]"), rule)).collect()

@@ -27,7 +27,6 @@ impl ShadowTraffic {
 
 impl Model {
     /// Whether calls to the two models compete for a provider's keys or for a server.
-    #[must_use]
     pub fn shares_upstream(&self, other: &Self) -> bool {
         let has_url = |url: &str| {
             other.replicas.iter().any(|replica| server_of(&replica.url).eq_ignore_ascii_case(server_of(url)))

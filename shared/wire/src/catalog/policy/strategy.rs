@@ -35,7 +35,6 @@ impl Strategy {
     ];
 
     /// The name in configuration files and request headers.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Ordered => "ordered",
@@ -49,7 +48,6 @@ impl Strategy {
     }
 
     /// The strategy of this name.
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|strategy| strategy.as_str() == name)
     }

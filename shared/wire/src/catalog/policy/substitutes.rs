@@ -24,7 +24,6 @@ impl SubstituteWhen {
     pub const ALL: [Self; 4] = [Self::Failing, Self::Limited, Self::OutOfBudget, Self::Always];
 
     /// The name in configuration files.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Failing => "failing",

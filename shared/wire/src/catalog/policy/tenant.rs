@@ -41,7 +41,6 @@ pub struct TenantPolicy {
 
 impl TenantPolicy {
     /// Whether edges may keep results about its prompts, such as token counts.
-    #[must_use]
     pub fn retains_prompts(&self) -> bool {
         self.retain_prompts != Some(false)
     }
@@ -49,13 +48,11 @@ impl TenantPolicy {
 
 impl Tenant {
     /// Whether distant nodes may keep its requests for references. By default, a tenant that stores no responses refuses.
-    #[must_use]
     pub fn retains_chunks(&self) -> bool {
         self.policy.retain_prompts.unwrap_or(!self.storage.discards_responses)
     }
 
     /// The id that owns everything stored for the tenant.
-    #[must_use]
     pub fn id(&self) -> TenantId {
         TenantId { name: self.name.clone(), generation: self.policy.generation }
     }
@@ -63,25 +60,21 @@ impl Tenant {
 
 impl Catalog {
     /// The tenant with this id, and not another of its name.
-    #[must_use]
     pub fn tenant(&self, id: &TenantId) -> Option<&Tenant> {
         self.tenants.get(&id.name).filter(|tenant| tenant.policy.generation == id.generation)
     }
 
     /// Whether the tenant exists. The mesh, which pays for its own calls, always does.
-    #[must_use]
     pub fn has_tenant(&self, id: &TenantId) -> bool {
         self.tenant(id).is_some() || id.name == base::TenantName::mesh()
     }
 
     /// Whether a cache could be shared between tenants.
-    #[must_use]
     pub fn has_several_tenants(&self) -> bool {
         self.tenants.len() > 1
     }
 
     /// The tenants that `other` lacks. The cost is proportional to the tenants that differ.
-    #[must_use]
     pub fn tenants_missing_in(&self, other: &Self) -> Vec<TenantId> {
         let changed = self.tenants.diff(&other.tenants).filter_map(|tenant| tenant.old);
         changed.map(Tenant::id).filter(|id| !other.has_tenant(id)).collect()

@@ -31,7 +31,6 @@ pub struct VerificationPolicy {
 
 impl VerificationPolicy {
     /// Whether the model is not live because it has yet to pass.
-    #[must_use]
     pub const fn blocks_traffic(&self) -> bool {
         self.required && !self.is_verified
     }

@@ -87,7 +87,6 @@ pub fn service_names() -> impl Iterator<Item = &'static str> {
 impl ModelTraits {
     /// Adds the traits of the service at `base_url` and of the family of `upstream_model`, unless these traits name
     /// others.
-    #[must_use]
     pub fn resolved(&self, upstream_model: &str, base_url: &str) -> Self {
         let mut traits = self.clone();
         if let Some(service) = select("service", self.service.as_deref(), host_of(base_url)) {
@@ -102,14 +101,12 @@ impl ModelTraits {
     }
 
     /// Adds what is safe to assume when a request is converted to `dialect`. Does not allocate.
-    #[must_use]
     pub fn for_dialect(&self, dialect: Dialect) -> Self {
         let defaults = of_kind("dialect").find(|section| section.name == dialect.as_str());
         defaults.map_or_else(|| self.clone(), |defaults| self.merged_over(&defaults.traits))
     }
 
     /// The `min_output_cap` of [`Self::for_dialect`].
-    #[must_use]
     pub fn min_output_cap_in(&self, dialect: Dialect) -> Option<u32> {
         self.min_output_cap.or_else(|| {
             of_kind("dialect").find(|section| section.name == dialect.as_str())?.traits.min_output_cap
@@ -119,7 +116,6 @@ impl ModelTraits {
 
 impl Model {
     /// The model's traits, completed by those of its provider, its service and its family.
-    #[must_use]
     pub fn resolved_traits(&self, provider: Option<&Provider>) -> ModelTraits {
         let own = &self.profile.traits;
         match provider {

@@ -37,7 +37,6 @@ pub trait Keyword: Copy + PartialEq + 'static {
     /// The variant's bit in a [`FlagSet`].
     fn bit(self) -> u32;
     /// The variant with this name.
-    #[must_use]
     fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|one| one.as_str() == name)
     }
@@ -279,7 +278,6 @@ pub struct FlagSet<T> {
 
 impl<T: Keyword> FlagSet<T> {
     /// Whether `item` is in the set.
-    #[must_use]
     pub fn contains(self, item: T) -> bool {
         self.bits & item.bit() != 0
     }
@@ -320,7 +318,6 @@ pub struct Thousandths(pub u32);
 
 impl Thousandths {
     /// The number that the value stands for.
-    #[must_use]
     pub fn as_f64(self) -> f64 {
         f64::from(self.0) / 1_000.0
     }

@@ -33,7 +33,6 @@ const MEMBERS: [&str; 6] =
 pub struct AccountTag(u32);
 
 impl AccountTag {
-    #[must_use]
     pub fn of(provider: &str, key: &str) -> Self {
         let mut hasher = crc32fast::Hasher::new();
         [provider, "\0", key].iter().for_each(|part| hasher.update(part.as_bytes()));
@@ -41,7 +40,6 @@ impl AccountTag {
     }
 
     /// The issuer of the last tagged value in a client's request. That account has accepted the earlier ones.
-    #[must_use]
     pub fn latest(request: &[u8]) -> Option<Self> {
         let last = find_tags(request).last();
         let rest = request.get(last.as_ref().map_or(0, |(at, _tag)| at.end)..)?;
@@ -61,7 +59,6 @@ impl AccountTag {
     }
 
     /// An upstream's request with every value as it was issued; `None` if it has no tag.
-    #[must_use]
     pub fn remove_all(request: &Bytes) -> Option<Bytes> {
         let mut edits = Edits::default();
         let mut tags = find_tags(request).peekable();
@@ -88,7 +85,6 @@ impl AccountTag {
     }
 
     /// Tags a non-streaming response of any API.
-    #[must_use]
     pub fn tag_body(self, body: &Bytes) -> Bytes {
         if !mentions(body, &WORDS) {
             return body.clone();
@@ -97,7 +93,6 @@ impl AccountTag {
     }
 
     /// Tags complete events of a stream. A signature that comes in pieces gets a tag in each.
-    #[must_use]
     pub fn tag_events(self, events: &Bytes) -> Bytes {
         if !mentions(events, &WORDS) {
             return events.clone();
@@ -147,7 +142,6 @@ impl AccountTag {
 }
 
 /// Whether a request of the Responses API has an encrypted summary in place of its earlier turns.
-#[must_use]
 pub fn has_compaction(request: &IndexedJson) -> bool {
     let mut items = ObjectView::root_of(request).items("input").into_iter().map(ObjectView::of);
     items.any(|item| item.get("encrypted_content").is_some() && !item.is("type", "reasoning"))
