@@ -30,7 +30,7 @@ pub(crate) const CHUNK_RECORDS: u64 = 256;
 type Chunk = BTreeMap<u64, AuditEntry>;
 
 /// The content of a file, in the order in which a chunk passes through them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::VariantArray)]
 enum FileKind {
     /// Some sequence numbers are absent.
     Partial,
@@ -42,7 +42,7 @@ enum FileKind {
 }
 
 impl FileKind {
-    const ALL: [Self; 4] = [Self::Partial, Self::Complete, Self::Expired, Self::First];
+    const ALL: [Self; 4] = base::variants();
 
     fn of(chunk: &Chunk) -> Self {
         match (chunk.len() as u64 == CHUNK_RECORDS, chunk.values().all(AuditEntry::is_expired)) {

@@ -21,7 +21,8 @@ use crate::snapshot::SharedLimiter;
 use queue::LimitQueue;
 
 /// The kind of object that has a limit, in locking order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub(crate) enum LimitLevel {
     Node,
     Tenant,
@@ -33,13 +34,7 @@ pub(crate) enum LimitLevel {
 impl LimitLevel {
     /// The level's name in metrics and records.
     pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Tenant => "tenant",
-            Self::App => "app",
-            Self::Key => "key",
-            Self::Model => "model",
-        }
+        self.into_str()
     }
 }
 

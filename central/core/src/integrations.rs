@@ -44,7 +44,7 @@ const MAX_SECRET_BYTES: usize = 4_096;
 const MAX_SIGNING_KEYS: usize = 4;
 
 /// A secret field of an integration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema, strum::VariantArray)]
 #[serde(rename_all = "snake_case")]
 pub enum SecretField {
     WebhookUrl,
@@ -64,8 +64,7 @@ pub struct SecretUse {
 }
 
 impl SecretField {
-    const ALL: [Self; 5] =
-        [Self::WebhookUrl, Self::WebhookSecret, Self::AcmeKey, Self::KafkaPassword, Self::ClickHousePassword];
+    const ALL: [Self; 5] = base::variants();
 
     /// The field's path in its integration. Seals contain it, so it never changes.
     pub const fn path(self) -> &'static str {

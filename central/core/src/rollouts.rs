@@ -52,8 +52,9 @@ pub struct RolloutSpec {
 }
 
 /// The stage of a rollout's life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum RolloutPhase {
     /// Judged, and advanced through its steps.
     Running,
@@ -80,13 +81,7 @@ impl RolloutPhase {
 
     /// The name in the admin API.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Paused => "paused",
-            Self::Promoted => "promoted",
-            Self::Finished => "finished",
-            Self::Aborted => "aborted",
-        }
+        self.into_str()
     }
 }
 

@@ -189,8 +189,9 @@ pub struct IssuedKey {
 }
 
 /// Whether a key is accepted, by central's clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum KeyState {
     Active,
     Expired,
@@ -200,16 +201,11 @@ pub enum KeyState {
 
 impl KeyState {
     /// All states.
-    pub const ALL: [Self; 4] = [Self::Active, Self::Expired, Self::Revoked, Self::Paused];
+    pub const ALL: [Self; 4] = base::variants();
 
     /// The name in requests and responses.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Active => "active",
-            Self::Expired => "expired",
-            Self::Revoked => "revoked",
-            Self::Paused => "paused",
-        }
+        self.into_str()
     }
 }
 

@@ -57,8 +57,9 @@ pub struct McpToolRow {
 }
 
 /// Whether clients can use a tool.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum McpToolState {
     /// It is offered to clients.
     Approved,
@@ -73,12 +74,7 @@ pub enum McpToolState {
 impl McpToolState {
     /// The name in the API.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Approved => "approved",
-            Self::New => "new",
-            Self::Changed => "changed",
-            Self::Missing => "missing",
-        }
+        self.into_str()
     }
 }
 

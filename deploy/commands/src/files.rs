@@ -121,7 +121,7 @@ pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, CliError> {
     fs::read(path).map_err(|error| unreadable(&path.display(), &error))
 }
 
-/// Reads a text file in any encoding of [`runtime::decode_text`].
+/// Reads a text file.
 pub(crate) fn read(path: &Path) -> Result<String, CliError> {
     read_limited(path, MAX_TEXT_BYTES)
 }
@@ -163,14 +163,7 @@ fn read_from(name: &dyn Display, source: impl Read, max_bytes: u64) -> Result<St
         let message = format!("{name} is larger than {max_bytes} bytes");
         return Err(CliError::new(ExitReason::Invalid, message).hint("split it into smaller files"));
     }
-    let decoded = runtime::decode_text(&bytes)
-        .map_err(|error| CliError::new(ExitReason::Invalid, format!("{name}:{error}")))?;
-    if let Some(at) = decoded.assumed_at {
-        out::stderr_line(format_args!(
-            "warning: {name}:{at}: the file is not UTF-8 and is read as Windows-1252; save it as UTF-8"
-        ));
-    }
-    Ok(decoded.text)
+    runtime::decode_text(&bytes).map_err(|error| CliError::new(ExitReason::Invalid, format!("{name}:{error}")))
 }
 
 fn unreadable(name: &dyn Display, error: &io::Error) -> CliError {

@@ -33,7 +33,8 @@ pub struct Text {
 }
 
 /// The role of a text in a conversation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum TextKind {
     /// System and developer instructions.
     System,
@@ -153,16 +154,7 @@ pub(crate) trait DeltaEditor: TextEditor {
 impl TextKind {
     /// The name in logs.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::System => "system",
-            Self::User => "user",
-            Self::Assistant => "assistant",
-            Self::Reasoning => "reasoning",
-            Self::ToolArguments => "tool_arguments",
-            Self::ToolResult => "tool_result",
-            Self::ToolDefinition => "tool_definition",
-            Self::Other => "other",
-        }
+        self.into_str()
     }
 }
 

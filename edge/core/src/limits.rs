@@ -12,9 +12,11 @@ use base::{Mono, RateBucket};
 use wire::catalog::Limits;
 
 /// The unit and period of a rate limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum RateKind {
     /// Requests per second.
+    #[strum(serialize = "requests_per_s")]
     RequestsPerS,
     /// Requests per minute.
     RequestsPerMin,
@@ -27,12 +29,7 @@ pub enum RateKind {
 impl RateKind {
     /// The rate's name in configuration, metrics and records.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::RequestsPerS => "requests_per_s",
-            Self::RequestsPerMin => "requests_per_min",
-            Self::TokensPerMin => "tokens_per_min",
-            Self::TokensPerDay => "tokens_per_day",
-        }
+        self.into_str()
     }
 
     /// Whether the rate counts tokens rather than requests.

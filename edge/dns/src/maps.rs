@@ -175,8 +175,7 @@ impl GeoSources {
         let atlas = Arc::clone(&files.atlas);
         let file = files.round_trips.clone();
         let build = move || {
-            let lossy = |_not_text| String::from_utf8_lossy(&file).into_owned();
-            let text = runtime::decode_text(&file).map_or_else(lossy, |read| read.text);
+            let text = runtime::decode_text(&file).map_err(|error| format!("{name}:{error}"))?;
             let model = RttModel::parse(&name, &text, &regions);
             model.map(|model| Arc::new(ProximityMap::new(&atlas, &model.with_home(home))))
         };

@@ -35,7 +35,8 @@ use load::{ShadowLoad, ShadowSlot};
 use pair::{ShadowPair, ShadowRole};
 
 /// The reason why a sampled call is not copied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 enum DropReason {
     /// The call has tools, media or stored state, or the shadow model cannot or may not take it.
     Ineligible,
@@ -51,14 +52,7 @@ enum DropReason {
 
 impl DropReason {
     const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ineligible => "ineligible",
-            Self::TooLarge => "too_large",
-            Self::SharedUpstream => "shared_upstream",
-            Self::Residency => "residency",
-            Self::Budget => "budget",
-            Self::Busy => "busy",
-        }
+        self.into_str()
     }
 }
 

@@ -78,9 +78,11 @@ impl SiteDecision {
 }
 
 /// The reason why a site was chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum ChoiceReason {
     /// The better of two random picks from the plan, or by proximity if the plan has no entry.
+    #[strum(serialize = "plan")]
     Drawn,
     /// A nearby site that is clearly better now.
     Challenger,
@@ -95,13 +97,7 @@ pub enum ChoiceReason {
 impl ChoiceReason {
     /// The metric label.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Drawn => "plan",
-            Self::Challenger => "challenger",
-            Self::Affinity => "affinity",
-            Self::Exploration => "exploration",
-            Self::Nearest => "nearest",
-        }
+        self.into_str()
     }
 }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// A hosted tool that a price can name. Web searches have a rate and a count of their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum HostedTool {
     /// A container that runs code. Each GB of requested memory is one use.
     CodeExecution,
@@ -23,6 +24,7 @@ pub enum HostedTool {
     /// A query of a map service.
     Maps,
     /// A search of posts on X.
+    #[strum(serialize = "x_search")]
     XSearch,
     /// A question to another model.
     Advisor,
@@ -51,35 +53,11 @@ pub struct OfferedTools {
 
 impl HostedTool {
     /// Every tool, in the order of declaration.
-    pub const ALL: [Self; 11] = [
-        Self::CodeExecution,
-        Self::FileSearch,
-        Self::ImageGeneration,
-        Self::ImageGenerationMedium,
-        Self::ImageGenerationLow,
-        Self::WebFetch,
-        Self::Maps,
-        Self::XSearch,
-        Self::Advisor,
-        Self::Other,
-        Self::GroundedPrompt,
-    ];
+    pub const ALL: [Self; 11] = crate::variants();
 
     /// The name in files and records.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::CodeExecution => "code_execution",
-            Self::FileSearch => "file_search",
-            Self::ImageGeneration => "image_generation",
-            Self::ImageGenerationMedium => "image_generation_medium",
-            Self::ImageGenerationLow => "image_generation_low",
-            Self::WebFetch => "web_fetch",
-            Self::Maps => "maps",
-            Self::XSearch => "x_search",
-            Self::Advisor => "advisor",
-            Self::Other => "other",
-            Self::GroundedPrompt => "grounded_prompt",
-        }
+        self.into_str()
     }
 
     /// The inverse of [`Self::as_str`].

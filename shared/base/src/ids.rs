@@ -310,9 +310,9 @@ impl FromStr for RequestId {
 
 /// The role of a mesh identity, carried in its certificate.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema,
-)]
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Role {
     /// A node of the Raft group.
     Central,
@@ -325,11 +325,7 @@ pub enum Role {
 impl Role {
     /// The role as certificates spell it.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Central => "central",
-            Self::Edge => "edge",
-            Self::Operator => "operator",
-        }
+        self.into_str()
     }
 }
 

@@ -29,6 +29,7 @@ mod time;
 pub mod tokenizer;
 mod units;
 mod usage;
+mod variants;
 pub mod wildcard;
 
 pub use address_range::AddressRange;
@@ -55,3 +56,4 @@ pub use tenant_lru::{Eviction, TenantLru};
 pub use time::{Mono, WallMs};
 pub use units::{Amount, NanoUsd, Tokens, Unit};
 pub use usage::{MediaInput, ServiceTier, Usage, UsageCounter};
+pub use variants::variants;

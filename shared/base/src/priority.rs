@@ -15,8 +15,7 @@ use serde::{Deserialize, Serialize};
     Hash,
     Serialize,
     Deserialize,
-    utoipa::ToSchema,
-)]
+    utoipa::ToSchema, strum::VariantArray)]
 #[serde(rename_all = "snake_case")]
 pub enum Priority {
     /// A user is waiting for the response.
@@ -28,7 +27,7 @@ pub enum Priority {
 
 impl Priority {
     /// All priorities, highest first.
-    pub const ALL: [Self; 2] = [Self::Interactive, Self::Batch];
+    pub const ALL: [Self; 2] = crate::variants();
 
     /// The name in configuration, headers and metrics.
     pub const fn as_str(self) -> &'static str {

@@ -67,9 +67,9 @@ impl fmt::Display for NanoUsd {
 
 /// The unit that a budget counts.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema,
-)]
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Unit {
     /// Calls, each one unit.
     Requests,
@@ -77,6 +77,7 @@ pub enum Unit {
     Tokens,
     /// Money in nano-dollars.
     #[serde(rename = "usd")]
+    #[strum(serialize = "usd")]
     NanoUsd,
     /// Input tokens, cached ones included.
     InputTokens,
@@ -87,13 +88,7 @@ pub enum Unit {
 impl Unit {
     /// The unit as files and labels spell it.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Requests => "requests",
-            Self::Tokens => "tokens",
-            Self::NanoUsd => "usd",
-            Self::InputTokens => "input_tokens",
-            Self::OutputTokens => "output_tokens",
-        }
+        self.into_str()
     }
 
     /// Formats `amount` of this unit for an operator.

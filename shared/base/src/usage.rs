@@ -107,8 +107,9 @@ macro_rules! counters {
 }
 
 /// A provider's class of service, which has rates of its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum ServiceTier {
     /// The default.
     Standard,
@@ -124,17 +125,11 @@ pub enum ServiceTier {
 
 impl ServiceTier {
     /// Every tier.
-    pub const ALL: [Self; 5] = [Self::Standard, Self::Flex, Self::Priority, Self::Fast, Self::Ultrafast];
+    pub const ALL: [Self; 5] = crate::variants();
 
     /// The name in files and records.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Standard => "standard",
-            Self::Flex => "flex",
-            Self::Priority => "priority",
-            Self::Fast => "fast",
-            Self::Ultrafast => "ultrafast",
-        }
+        self.into_str()
     }
 
     /// The inverse of [`Self::as_str`].

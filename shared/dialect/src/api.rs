@@ -17,7 +17,8 @@ use crate::{ResponseRepair, UpstreamApi, UpstreamStreamReader, anthropic, gemini
 const TYPICAL_EVENT_BYTES: usize = 384;
 
 /// An API that clients use.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, strum::VariantArray, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum ClientApi {
     /// OpenAI's API.
     #[default]
@@ -65,16 +66,11 @@ pub struct ResponseDefaults {
 
 impl ClientApi {
     /// Every client API.
-    pub const ALL: [Self; 4] = [Self::Openai, Self::Anthropic, Self::Gemini, Self::Responses];
+    pub const ALL: [Self; 4] = base::variants();
 
     /// Returns the name used in records, metrics and documentation.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Openai => "openai",
-            Self::Anthropic => "anthropic",
-            Self::Gemini => "gemini",
-            Self::Responses => "responses",
-        }
+        self.into_str()
     }
 
     /// Creates an empty loss report that uses this API's field paths.

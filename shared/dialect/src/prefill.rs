@@ -41,7 +41,8 @@ impl StreamShape {
 }
 
 /// The reason why a prefill would not continue a stream correctly.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Obstacle {
     /// The answer has a tool call.
     ToolCall,
@@ -64,16 +65,7 @@ pub enum Obstacle {
 impl Obstacle {
     /// The name in metrics and records.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::ToolCall => "tool_call",
-            Self::Reasoning => "reasoning",
-            Self::NotText => "not_text",
-            Self::Choices => "choices",
-            Self::Constrained => "constrained",
-            Self::Request => "request",
-            Self::TextTooLong => "text_too_long",
-            Self::OutputCap => "output_cap",
-        }
+        self.into_str()
     }
 }
 

@@ -25,7 +25,7 @@ pub use reader::UpstreamStreamReader;
 use tracker::ResponseTracker;
 
 /// An API that upstreams serve.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, strum::VariantArray)]
 pub enum UpstreamApi {
     /// OpenAI's API.
     #[default]
@@ -49,7 +49,7 @@ pub struct ResponseFindings {
 
 impl UpstreamApi {
     /// Every upstream API.
-    pub const ALL: [Self; 4] = [Self::Openai, Self::Anthropic, Self::Gemini, Self::Responses];
+    pub const ALL: [Self; 4] = base::variants();
 
     /// Parses a non-streaming chat response.
     ///

@@ -29,7 +29,8 @@ pub enum Detector {
 }
 
 /// A built-in detector.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::VariantArray, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Builtin {
     /// E-mail addresses.
     Email,
@@ -44,7 +45,8 @@ pub enum Builtin {
 }
 
 /// The action of a rule on a match. The order is the precedence among matches with the same start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Action {
     /// Ends the text before the match.
     Block,
@@ -83,27 +85,17 @@ impl From<&GuardrailRule> for RuleSpec {
 
 impl Builtin {
     /// Every built-in detector.
-    pub const ALL: [Self; 5] = [Self::Email, Self::Phone, Self::Card, Self::Iban, Self::Secret];
+    pub const ALL: [Self; 5] = base::variants();
 
     /// The detector's name in lower case.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Email => "email",
-            Self::Phone => "phone",
-            Self::Card => "card",
-            Self::Iban => "iban",
-            Self::Secret => "secret",
-        }
+        self.into_str()
     }
 }
 
 impl Action {
     /// The action's name in lower case.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Block => "block",
-            Self::Mask => "mask",
-            Self::Observe => "observe",
-        }
+        self.into_str()
     }
 }

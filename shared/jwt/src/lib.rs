@@ -57,7 +57,8 @@ pub enum TokenError {
 }
 
 /// A [`TokenError`] without its details.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum TokenErrorKind {
     TooLong,
     Malformed,
@@ -78,22 +79,7 @@ pub enum TokenErrorKind {
 impl TokenErrorKind {
     /// A word for metrics and logs.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::TooLong => "too_long",
-            Self::Malformed => "malformed",
-            Self::Issuer => "issuer",
-            Self::Algorithm => "algorithm",
-            Self::Type => "type",
-            Self::Audience => "audience",
-            Self::Claims => "claims",
-            Self::Expired => "expired",
-            Self::NotYetValid => "not_yet_valid",
-            Self::Denied => "denied",
-            Self::UnknownKey => "unknown_key",
-            Self::StaleKeys => "stale_keys",
-            Self::Signature => "signature",
-            Self::Unmapped => "unmapped",
-        }
+        self.into_str()
     }
 }
 

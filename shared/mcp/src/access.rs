@@ -23,7 +23,7 @@ const MAX_URI_BYTES: usize = 4096;
 const MAX_ENCODINGS: usize = 3;
 
 /// The kind of item that a pattern of an allow-list covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub enum ItemKind {
     /// Tools, by name.
     Tool,
@@ -34,7 +34,7 @@ pub enum ItemKind {
 }
 
 impl ItemKind {
-    pub(super) const ALL: [Self; 3] = [Self::Tool, Self::Prompt, Self::Resource];
+    pub(super) const ALL: [Self; 3] = base::variants();
 
     /// Maximum length of an item's name or URI, in bytes.
     pub(super) const fn max_bytes(self) -> usize {

@@ -17,7 +17,7 @@ pub struct ExpectedPeer {
 }
 
 /// The check that a peer failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::VariantArray)]
 pub enum PeerCheck {
     /// The certificate is malformed or unsuitable.
     Certificate,
@@ -42,18 +42,7 @@ pub enum PeerCheck {
 }
 
 impl PeerCheck {
-    const ALL: [Self; 10] = [
-        Self::Certificate,
-        Self::Authority,
-        Self::Expired,
-        Self::NotYetValid,
-        Self::Identity,
-        Self::Mesh,
-        Self::Role,
-        Self::Region,
-        Self::Node,
-        Self::Revoked,
-    ];
+    const ALL: [Self; 10] = base::variants();
 
     /// A description of the failure. Peers parse it from close reasons, so it is part of the protocol.
     pub const fn as_str(self) -> &'static str {

@@ -83,7 +83,7 @@ impl Dialler {
 }
 
 /// The kind of traffic that a connection carries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::VariantArray)]
 pub enum ConnectionPurpose {
     /// Control sessions, forwarded calls and requests between central nodes.
     Calls,
@@ -92,7 +92,7 @@ pub enum ConnectionPurpose {
 }
 
 impl ConnectionPurpose {
-    pub(crate) const ALL: [Self; 2] = [Self::Calls, Self::Consensus];
+    pub(crate) const ALL: [Self; 2] = base::variants();
 
     /// The ALPN protocol id.
     pub(crate) const fn alpn(self) -> &'static [u8] {

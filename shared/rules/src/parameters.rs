@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 use crate::variable::suggestion;
 
 /// A parameter, named as in Chat Completions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub enum Parameter {
     MaxTokens,
     ReasoningEffort,
@@ -30,20 +30,7 @@ const MAX_STOP_BYTES: usize = 256;
 
 impl Parameter {
     /// Every parameter.
-    pub const ALL: [Self; 12] = [
-        Self::MaxTokens,
-        Self::ReasoningEffort,
-        Self::Temperature,
-        Self::TopP,
-        Self::TopK,
-        Self::MinP,
-        Self::Seed,
-        Self::FrequencyPenalty,
-        Self::PresencePenalty,
-        Self::RepetitionPenalty,
-        Self::Stop,
-        Self::Verbosity,
-    ];
+    pub const ALL: [Self; 12] = base::variants();
 
     /// The name in a rule's `parameters`.
     pub const fn name(self) -> &'static str {

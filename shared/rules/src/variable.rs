@@ -118,7 +118,7 @@ fn is_time_of_day(text: &str) -> bool {
 }
 
 /// A variable whose entries are read by a literal key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::VariantArray)]
 pub enum MapVariable {
     /// Request headers, by lower-case name.
     Headers,
@@ -146,7 +146,7 @@ const SECRET_PARAMETERS: [&str; 4] = ["key", "api-key", "api_key", "access_token
 
 impl MapVariable {
     /// Every map.
-    pub const ALL: [Self; 3] = [Self::Headers, Self::Query, Self::Labels];
+    pub const ALL: [Self; 3] = base::variants();
 
     /// The name in conditions.
     pub const fn name(self) -> &'static str {

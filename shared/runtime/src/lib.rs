@@ -45,6 +45,6 @@ pub use request_jobs::RequestJobs;
 pub use scheduler::{SchedulerLoad, next_round};
 pub use state_file::keep_saved;
 pub use stop::{StopHandle, StopToken};
-pub use text::{DecodeError, DecodedText, TextPosition, decode_text, read_text};
+pub use text::{DecodeError, decode_text, read_text};
 pub use wake::WakeFilter;
 pub use work::Timed;

@@ -37,7 +37,7 @@ const CLOCK_MARGIN_MS: u64 = 3_600_000;
 const NO_END: WallMs = WallMs::from_millis(u64::MAX);
 
 /// The stage that a recorded request reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub enum FailureClass {
     /// Admitted, and then failed or needed several attempts.
     Admitted,
@@ -49,7 +49,7 @@ pub enum FailureClass {
 
 impl FailureClass {
     /// In the order of a search: the more detailed record of a request wins.
-    const ALL: [Self; 3] = [Self::Admitted, Self::Refused, Self::Anonymous];
+    const ALL: [Self; 3] = base::variants();
 
     const fn file_prefix(self) -> &'static str {
         match self {

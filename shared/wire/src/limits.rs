@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::Limits;
 
 /// The nodes whose requests count together towards a limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum LimitScope {
     Edge,
     Region,
@@ -20,15 +21,11 @@ pub enum LimitScope {
 }
 
 impl LimitScope {
-    pub const ALL: [Self; 3] = [Self::Edge, Self::Region, Self::Mesh];
+    pub const ALL: [Self; 3] = base::variants();
 
     /// The name in configuration.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Edge => "edge",
-            Self::Region => "region",
-            Self::Mesh => "mesh",
-        }
+        self.into_str()
     }
 }
 

@@ -74,8 +74,9 @@ pub enum CheckStatus {
 }
 
 /// One item of the checklist. New variants go at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum CheckKind {
     /// The model has a price.
     Price,
@@ -105,36 +106,10 @@ pub enum CheckKind {
 
 impl CheckKind {
     /// All checks.
-    pub const ALL: [Self; 12] = [
-        Self::Price,
-        Self::Caps,
-        Self::Tokenizer,
-        Self::Authentication,
-        Self::Response,
-        Self::Streaming,
-        Self::Tools,
-        Self::OutputCap,
-        Self::Context,
-        Self::RateLimits,
-        Self::Errors,
-        Self::Billing,
-    ];
+    pub const ALL: [Self; 12] = base::variants();
 
     /// The name in configuration files and reports.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Price => "price",
-            Self::Caps => "caps",
-            Self::Tokenizer => "tokenizer",
-            Self::Authentication => "authentication",
-            Self::Response => "response",
-            Self::Streaming => "streaming",
-            Self::Tools => "tools",
-            Self::OutputCap => "output_cap",
-            Self::Context => "context",
-            Self::RateLimits => "rate_limits",
-            Self::Errors => "errors",
-            Self::Billing => "billing",
-        }
+        self.into_str()
     }
 }

@@ -149,8 +149,9 @@ impl fmt::Display for Principal {
 }
 
 /// The right to call a class of admin API routes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Permission {
     /// Needs no role: the route tells callers only about themselves or the API.
     Authenticated,
@@ -176,33 +177,11 @@ pub enum Permission {
 
 impl Permission {
     /// Every permission.
-    pub const ALL: [Self; 10] = [
-        Self::Authenticated,
-        Self::ReadConfig,
-        Self::ReadUsage,
-        Self::ReadMesh,
-        Self::ReadAudit,
-        Self::ChangeConfig,
-        Self::Operate,
-        Self::CorrectLedger,
-        Self::Administer,
-        Self::ReadContent,
-    ];
+    pub const ALL: [Self; 10] = base::variants();
 
     /// The permission's name in the API and the docs.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Authenticated => "authenticated",
-            Self::ReadConfig => "read_config",
-            Self::ReadUsage => "read_usage",
-            Self::ReadMesh => "read_mesh",
-            Self::ReadAudit => "read_audit",
-            Self::ChangeConfig => "change_config",
-            Self::Operate => "operate",
-            Self::CorrectLedger => "correct_ledger",
-            Self::Administer => "administer",
-            Self::ReadContent => "read_content",
-        }
+        self.into_str()
     }
 }
 

@@ -21,7 +21,8 @@ pub struct FeedError {
 }
 
 /// The kind of a [`FeedError`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum FeedErrorKind {
     /// No document arrived.
     Unreachable,
@@ -34,11 +35,7 @@ pub enum FeedErrorKind {
 impl FeedErrorKind {
     /// The name in metrics.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Unreachable => "unreachable",
-            Self::Stale => "stale",
-            Self::Malformed => "malformed",
-        }
+        self.into_str()
     }
 
     /// An error of this kind.

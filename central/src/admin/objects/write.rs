@@ -35,7 +35,8 @@ use crate::api::{ApplyRequest, ChangeResponse, ObjectChangeResponse};
 pub(super) const MAX_NOTE_CHARS: usize = 1_024;
 
 /// The way in which a request writes an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub(super) enum Verb {
     Create,
     Replace,
@@ -45,12 +46,7 @@ pub(super) enum Verb {
 
 impl Verb {
     pub(super) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Create => "create",
-            Self::Replace => "replace",
-            Self::Patch => "patch",
-            Self::Delete => "delete",
-        }
+        self.into_str()
     }
 }
 

@@ -26,7 +26,7 @@ const MODERN_VERSION: u32 = 23;
 const QUORUM_TIMEOUT_MS: u32 = 10_000;
 
 /// A table of the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub(super) enum Table {
     /// Staged receipts, by their position in an edge's spool.
     Inbox,
@@ -39,7 +39,7 @@ pub(super) enum Table {
 }
 
 impl Table {
-    const ALL: [Self; 4] = [Self::Inbox, Self::Receipts, Self::Totals, Self::Owner];
+    const ALL: [Self; 4] = base::variants();
 
     const fn suffix(self) -> &'static str {
         match self {

@@ -10,7 +10,8 @@ use crate::failure::{CliError, CliResult};
 use crate::out;
 
 /// The subject area of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub(super) enum Area {
     Configuration,
     Ports,
@@ -21,7 +22,8 @@ pub(super) enum Area {
 }
 
 /// The result of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub(super) enum Severity {
     Ok,
     /// Needs attention, but the gateway works.
@@ -72,14 +74,7 @@ impl Area {
     }
 
     const fn as_str(self) -> &'static str {
-        match self {
-            Self::Configuration => "configuration",
-            Self::Ports => "ports",
-            Self::Certificates => "certificates",
-            Self::Clocks => "clocks",
-            Self::Disk => "disk",
-            Self::Reachability => "reachability",
-        }
+        self.into_str()
     }
 }
 
@@ -107,11 +102,7 @@ impl Severity {
     }
 
     const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Warning => "warning",
-            Self::Problem => "problem",
-        }
+        self.into_str()
     }
 }
 

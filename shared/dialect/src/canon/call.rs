@@ -80,7 +80,8 @@ pub struct ChatTurn {
 }
 
 /// The author of a turn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum ChatRole {
     /// A system message in the middle of the conversation.
     System,
@@ -93,11 +94,7 @@ pub enum ChatRole {
 impl ChatRole {
     /// Returns the name that most APIs use.
     pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::System => "system",
-            Self::User => "user",
-            Self::Assistant => "assistant",
-        }
+        self.into_str()
     }
 }
 

@@ -6,7 +6,7 @@ use std::fmt;
 const MAX_LISTED_LOSSES: usize = 16;
 
 /// A request feature that not every dialect supports. The order and the variant names are those of the printed table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::VariantArray)]
 pub enum ApiFeature {
     /// A system message in the middle of the conversation.
     SystemMidway,
@@ -106,55 +106,7 @@ pub enum ApiFeature {
 
 impl ApiFeature {
     /// Every feature, in declaration order.
-    pub const ALL: [Self; 47] = [
-        Self::SystemMidway,
-        Self::SpeakerName,
-        Self::Prefill,
-        Self::ImageBytes,
-        Self::ImageUrl,
-        Self::ImageDetail,
-        Self::Audio,
-        Self::Video,
-        Self::FileBytes,
-        Self::FileUrl,
-        Self::FileText,
-        Self::StoredMedia,
-        Self::CacheMark,
-        Self::Tools,
-        Self::ToolStrict,
-        Self::ToolChoiceNone,
-        Self::ToolChoiceAny,
-        Self::ToolChoiceNamed,
-        Self::ToolChoiceSeveral,
-        Self::ParallelTools,
-        Self::ToolResultMedia,
-        Self::ToolFailed,
-        Self::ThoughtText,
-        Self::ThoughtSignature,
-        Self::SealedThought,
-        Self::Refusal,
-        Self::Stops,
-        Self::Temperature,
-        Self::TopP,
-        Self::TopK,
-        Self::MinP,
-        Self::Seed,
-        Self::FrequencyPenalty,
-        Self::PresencePenalty,
-        Self::RepetitionPenalty,
-        Self::LogitBias,
-        Self::ThinkingOff,
-        Self::ThinkingAdaptive,
-        Self::ThinkingEffort,
-        Self::ThinkingBudget,
-        Self::JsonObject,
-        Self::JsonSchema,
-        Self::Answers,
-        Self::Logprobs,
-        Self::User,
-        Self::Metadata,
-        Self::ServiceTier,
-    ];
+    pub const ALL: [Self; 47] = base::variants();
 }
 
 /// How a dialect supports a feature.

@@ -35,7 +35,8 @@ const OUTCOMES: [(Outcome, &str); 5] = [
 ];
 
 /// How an attempt reaches its upstream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum AttemptPath {
     /// A replica of the edge's own region.
     Local,
@@ -50,12 +51,7 @@ pub enum AttemptPath {
 impl AttemptPath {
     /// The path's name in labels and records.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Local => "local",
-            Self::Peer => "peer",
-            Self::Relay => "relay",
-            Self::Direct => "direct",
-        }
+        self.into_str()
     }
 }
 

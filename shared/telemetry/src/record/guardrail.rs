@@ -26,8 +26,9 @@ pub enum GuardrailStage {
 }
 
 /// The effect of a guardrail. Of several checks of one stream, the greatest counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum GuardrailResult {
     /// Everything was read, and nothing matched.
     Passed,
@@ -56,13 +57,6 @@ impl GuardrailStage {
 impl GuardrailResult {
     /// The name in records and metrics.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Passed => "passed",
-            Self::Unread => "unread",
-            Self::Observed => "observed",
-            Self::Masked => "masked",
-            Self::Error => "error",
-            Self::Blocked => "blocked",
-        }
+        self.into_str()
     }
 }

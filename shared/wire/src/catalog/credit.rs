@@ -19,7 +19,8 @@ pub struct CreditPolicy {
 }
 
 /// The treatment of a call whose worst-case hold does not fit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum WhenShort {
     /// Queue behind the calls in progress. Lower the output cap if the hold can never fit, or the queue is slow.
     #[default]
@@ -32,15 +33,11 @@ pub enum WhenShort {
 
 impl WhenShort {
     /// All values.
-    pub const ALL: [Self; 3] = [Self::Auto, Self::Queue, Self::LowerCap];
+    pub const ALL: [Self; 3] = base::variants();
 
     /// The spelling in configuration files.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Auto => "auto",
-            Self::Queue => "queue",
-            Self::LowerCap => "lower_cap",
-        }
+        self.into_str()
     }
 }
 

@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::{Operation, Transport};
 
 /// The API of an upstream.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "kebab-case", const_into_str)]
 pub enum Dialect {
     /// OpenAI's HTTP API and its many compatible servers.
     #[default]
@@ -39,21 +40,7 @@ pub enum Dialect {
 
 impl Dialect {
     /// All dialects.
-    pub const ALL: [Self; 13] = [
-        Self::Openai,
-        Self::Anthropic,
-        Self::Gemini,
-        Self::Responses,
-        Self::Bedrock,
-        Self::Mapped,
-        Self::Cohere,
-        Self::Ollama,
-        Self::Kserve,
-        Self::KserveGrpc,
-        Self::Triton,
-        Self::TritonGrpc,
-        Self::Mcp,
-    ];
+    pub const ALL: [Self; 13] = base::variants();
 
     /// Whether the dialect supports an operation.
     pub const fn supports(self, operation: Operation) -> bool {
@@ -93,20 +80,6 @@ impl Dialect {
 
     /// The name in files and records.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Openai => "openai",
-            Self::Anthropic => "anthropic",
-            Self::Gemini => "gemini",
-            Self::Responses => "responses",
-            Self::Bedrock => "bedrock",
-            Self::Mapped => "mapped",
-            Self::Cohere => "cohere",
-            Self::Ollama => "ollama",
-            Self::Kserve => "kserve",
-            Self::KserveGrpc => "kserve-grpc",
-            Self::Triton => "triton",
-            Self::TritonGrpc => "triton-grpc",
-            Self::Mcp => "mcp",
-        }
+        self.into_str()
     }
 }

@@ -99,7 +99,7 @@ pub struct SaslLogin {
 }
 
 /// A SASL mechanism.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::VariantArray)]
 pub enum SaslMechanism {
     Plain,
     ScramSha256,
@@ -108,7 +108,7 @@ pub enum SaslMechanism {
 
 impl SaslMechanism {
     /// Every mechanism.
-    pub const ALL: [Self; 3] = [Self::Plain, Self::ScramSha256, Self::ScramSha512];
+    pub const ALL: [Self; 3] = base::variants();
 
     /// The name in the protocol and in the configuration.
     pub const fn as_str(self) -> &'static str {

@@ -163,7 +163,8 @@ pub enum KeyMaterial {
 }
 
 /// An asymmetric JWS algorithm (RFC 7518, RFC 8037). A shared secret would let every edge issue tokens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[strum(serialize_all = "UPPERCASE", const_into_str)]
 pub enum SignatureAlgorithm {
     Rs256,
     Rs384,
@@ -173,36 +174,17 @@ pub enum SignatureAlgorithm {
     Ps512,
     Es256,
     Es384,
+    #[strum(serialize = "EdDSA")]
     EdDsa,
 }
 
 impl SignatureAlgorithm {
     /// Every algorithm.
-    pub const ALL: [Self; 9] = [
-        Self::Rs256,
-        Self::Rs384,
-        Self::Rs512,
-        Self::Ps256,
-        Self::Ps384,
-        Self::Ps512,
-        Self::Es256,
-        Self::Es384,
-        Self::EdDsa,
-    ];
+    pub const ALL: [Self; 9] = base::variants();
 
     /// The value of `alg`.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Rs256 => "RS256",
-            Self::Rs384 => "RS384",
-            Self::Rs512 => "RS512",
-            Self::Ps256 => "PS256",
-            Self::Ps384 => "PS384",
-            Self::Ps512 => "PS512",
-            Self::Es256 => "ES256",
-            Self::Es384 => "ES384",
-            Self::EdDsa => "EdDSA",
-        }
+        self.into_str()
     }
 
     /// Reads a value of `alg`. `Ed25519` is the newer name of `EdDSA` on the one supported curve.

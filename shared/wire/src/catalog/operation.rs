@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 /// A kind of request that a model serves. New variants go at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Operation {
     /// Continues a conversation.
     Chat,
@@ -40,23 +41,7 @@ pub enum Operation {
 
 impl Operation {
     /// All operations.
-    pub const ALL: [Self; 15] = [
-        Self::Chat,
-        Self::Embeddings,
-        Self::Completions,
-        Self::Moderations,
-        Self::Rerank,
-        Self::Images,
-        Self::ImageEdits,
-        Self::Transcriptions,
-        Self::Translations,
-        Self::Speech,
-        Self::Realtime,
-        Self::Infer,
-        Self::Mcp,
-        Self::Passthrough,
-        Self::Extension,
-    ];
+    pub const ALL: [Self; 15] = base::variants();
 
     /// The path in OpenAI's API, or at servers that extend it.
     pub const fn openai_path(self) -> Option<&'static str> {
@@ -78,23 +63,7 @@ impl Operation {
 
     /// The name in files, metrics and records.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Chat => "chat",
-            Self::Embeddings => "embeddings",
-            Self::Completions => "completions",
-            Self::Moderations => "moderations",
-            Self::Rerank => "rerank",
-            Self::Images => "images",
-            Self::ImageEdits => "image_edits",
-            Self::Transcriptions => "transcriptions",
-            Self::Translations => "translations",
-            Self::Speech => "speech",
-            Self::Realtime => "realtime",
-            Self::Infer => "infer",
-            Self::Mcp => "mcp",
-            Self::Passthrough => "passthrough",
-            Self::Extension => "extension",
-        }
+        self.into_str()
     }
 
     /// Whether the operation generates text up to a token cap in the request.

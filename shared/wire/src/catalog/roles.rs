@@ -6,8 +6,9 @@ use base::{Name, Since, TenantName};
 use serde::{Deserialize, Serialize};
 
 /// A fixed set of permissions at the admin API. New variants go at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum AdminRole {
     /// Reads configuration, status and usage.
     Viewer,
@@ -25,19 +26,11 @@ pub enum AdminRole {
 
 impl AdminRole {
     /// Every role.
-    pub const ALL: [Self; 6] =
-        [Self::Viewer, Self::Operator, Self::Finance, Self::Auditor, Self::Admin, Self::Member];
+    pub const ALL: [Self; 6] = base::variants();
 
     /// The role's name in files.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Operator => "operator",
-            Self::Finance => "finance",
-            Self::Auditor => "auditor",
-            Self::Admin => "admin",
-            Self::Member => "member",
-        }
+        self.into_str()
     }
 
     /// Whether the role exists in a tenant (`in_tenant`) or else in the whole mesh.

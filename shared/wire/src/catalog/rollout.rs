@@ -30,8 +30,9 @@ pub struct CanaryRollout {
 }
 
 /// A measure by which a canary is compared with its baseline.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum RolloutCheck {
     /// Attempts that failed before the response began.
     Failures,
@@ -53,29 +54,11 @@ pub enum RolloutCheck {
 
 impl RolloutCheck {
     /// All checks, in the order of their discriminants.
-    pub const ALL: [Self; 8] = [
-        Self::Failures,
-        Self::CutStreams,
-        Self::FirstByte,
-        Self::OutputSpeed,
-        Self::Cost,
-        Self::EmptyAnswers,
-        Self::TruncatedAnswers,
-        Self::MalformedToolCalls,
-    ];
+    pub const ALL: [Self; 8] = base::variants();
 
     /// The name in commands and in the admin API.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Failures => "failures",
-            Self::CutStreams => "cut_streams",
-            Self::FirstByte => "first_byte",
-            Self::OutputSpeed => "output_speed",
-            Self::Cost => "cost",
-            Self::EmptyAnswers => "empty_answers",
-            Self::TruncatedAnswers => "truncated_answers",
-            Self::MalformedToolCalls => "malformed_tool_calls",
-        }
+        self.into_str()
     }
 }
 

@@ -6,7 +6,8 @@ use base::{ModelName, Since};
 use serde::{Deserialize, Serialize};
 
 /// One part of a model's score.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum ScoreTerm {
     /// The operator's rating.
     Quality,
@@ -24,19 +25,11 @@ pub enum ScoreTerm {
 
 impl ScoreTerm {
     /// All terms.
-    pub const ALL: [Self; 6] =
-        [Self::Quality, Self::Latency, Self::Cost, Self::Health, Self::Affinity, Self::Queue];
+    pub const ALL: [Self; 6] = base::variants();
 
     /// The name in configuration files.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Quality => "quality",
-            Self::Latency => "latency",
-            Self::Cost => "cost",
-            Self::Health => "health",
-            Self::Affinity => "affinity",
-            Self::Queue => "queue",
-        }
+        self.into_str()
     }
 }
 

@@ -121,7 +121,7 @@ impl BalancePolicy {
 }
 
 /// A kind of failure that an operator may want to review before traffic returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
 pub enum LatchAlarm {
     /// Central declared a region down.
     RegionDown,
@@ -131,7 +131,7 @@ pub enum LatchAlarm {
 
 impl LatchAlarm {
     /// All alarms.
-    pub const ALL: [Self; 2] = [Self::RegionDown, Self::Overbilling];
+    pub const ALL: [Self; 2] = base::variants();
 
     /// The name in configuration files.
     pub const fn as_str(self) -> &'static str {

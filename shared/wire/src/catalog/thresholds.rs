@@ -41,11 +41,13 @@ pub enum ThresholdAction {
 }
 
 /// A request feature that a threshold can turn off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum CallFeature {
     Tools,
     /// More than one choice (`n`).
+    #[strum(serialize = "n")]
     Choices,
     /// Reasoning beyond a low effort.
     Reasoning,
@@ -55,16 +57,10 @@ pub enum CallFeature {
 
 impl CallFeature {
     /// Every feature.
-    pub const ALL: [Self; 5] = [Self::Tools, Self::Choices, Self::Reasoning, Self::Images, Self::Audio];
+    pub const ALL: [Self; 5] = base::variants();
 
     /// The name in files, headers and records.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Tools => "tools",
-            Self::Choices => "n",
-            Self::Reasoning => "reasoning",
-            Self::Images => "images",
-            Self::Audio => "audio",
-        }
+        self.into_str()
     }
 }

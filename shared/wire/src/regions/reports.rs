@@ -92,8 +92,9 @@ pub struct PoolDemand {
 }
 
 /// An edge's health state for a site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum SiteStatus {
     /// Gets its full share of calls.
     Up,
@@ -112,14 +113,7 @@ pub enum SiteStatus {
 impl SiteStatus {
     /// The name in metrics and tables.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Up => "up",
-            Self::Suspect => "suspect",
-            Self::Down => "down",
-            Self::Probing => "probing",
-            Self::Ramping => "ramping",
-            Self::Latched => "latched",
-        }
+        self.into_str()
     }
 }
 

@@ -15,7 +15,7 @@ const MAX_LINES: usize = 1_000_000;
 const MAX_FAULTS: usize = 20;
 
 /// A quantity that a bill can list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::VariantArray)]
 pub(crate) enum Quantity {
     Requests,
     /// Input tokens, cached ones included.
@@ -30,8 +30,7 @@ pub(crate) enum Quantity {
 }
 
 impl Quantity {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Requests, Self::Input, Self::Uncached, Self::Cached, Self::Output, Self::Cost];
+    pub(super) const ALL: [Self; 6] = base::variants();
 
     /// The column's name.
     pub(crate) const fn as_str(self) -> &'static str {

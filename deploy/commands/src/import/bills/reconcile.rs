@@ -66,30 +66,28 @@ impl RecordedUsage {
 }
 
 /// The result of comparing one line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub(crate) enum MatchState {
     /// Every billed quantity matches.
     Agrees,
     /// At least one quantity does not match.
     Differs,
     /// Calls were recorded but are missing from the bill.
+    #[strum(serialize = "not billed")]
     NotBilled,
     /// Calls were billed but none were recorded.
+    #[strum(serialize = "not ours")]
     NotOurs,
 }
 
 impl MatchState {
-    pub(crate) const ALL: [Self; 4] = [Self::Agrees, Self::Differs, Self::NotBilled, Self::NotOurs];
+    pub(crate) const ALL: [Self; 4] = base::variants();
 
     /// The label used in table, CSV and JSON output.
     pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Agrees => "agrees",
-            Self::Differs => "differs",
-            Self::NotBilled => "not billed",
-            Self::NotOurs => "not ours",
-        }
+        self.into_str()
     }
 }
 

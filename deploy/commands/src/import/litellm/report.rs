@@ -21,8 +21,9 @@ pub(super) const ESTIMATED: &str = "ESTIMATED PRICE";
 /// The note on the other fields of an entry that is left out.
 pub(super) const LEFT_WITH_ENTRY: &str = "its entry is left out";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub(super) enum Grade {
     Exact,
     Approximate,
@@ -31,15 +32,10 @@ pub(super) enum Grade {
 }
 
 impl Grade {
-    pub(super) const ALL: [Self; 4] = [Self::Exact, Self::Approximate, Self::Unsupported, Self::Manual];
+    pub(super) const ALL: [Self; 4] = base::variants();
 
     pub(super) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Exact => "exact",
-            Self::Approximate => "approximate",
-            Self::Unsupported => "unsupported",
-            Self::Manual => "manual",
-        }
+        self.into_str()
     }
 }
 

@@ -13,7 +13,8 @@ use crate::catalog::{Catalog, Replica};
 use crate::regions::replica_key;
 
 /// The DNS records that become replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase", const_into_str)]
 pub enum DnsRecords {
     A,
     Aaaa,
@@ -24,16 +25,11 @@ pub enum DnsRecords {
 
 impl DnsRecords {
     /// All choices.
-    pub const ALL: [Self; 4] = [Self::A, Self::Aaaa, Self::Ip, Self::Srv];
+    pub const ALL: [Self; 4] = base::variants();
 
     /// The name in configuration files.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::A => "a",
-            Self::Aaaa => "aaaa",
-            Self::Ip => "ip",
-            Self::Srv => "srv",
-        }
+        self.into_str()
     }
 }
 

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::Model;
 
 /// A model's stage in its lifecycle.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum ModelStatus {
     /// Takes requests.
     #[default]
@@ -26,12 +27,7 @@ impl ModelStatus {
 
     /// The name in configuration files and model listings.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Active => "active",
-            Self::Draft => "draft",
-            Self::Deprecated => "deprecated",
-            Self::Disabled => "disabled",
-        }
+        self.into_str()
     }
 }
 

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 /// A setting that a request header overrides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Override {
     /// The model's `connect_ms`.
     ConnectTimeout,
@@ -22,25 +23,11 @@ pub enum Override {
 
 impl Override {
     /// All overrides.
-    pub const ALL: [Self; 6] = [
-        Self::ConnectTimeout,
-        Self::FirstByteTimeout,
-        Self::IdleTimeout,
-        Self::TotalTimeout,
-        Self::Strategy,
-        Self::Region,
-    ];
+    pub const ALL: [Self; 6] = base::variants();
 
     /// The name in configuration files.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::ConnectTimeout => "connect_timeout",
-            Self::FirstByteTimeout => "first_byte_timeout",
-            Self::IdleTimeout => "idle_timeout",
-            Self::TotalTimeout => "total_timeout",
-            Self::Strategy => "strategy",
-            Self::Region => "region",
-        }
+        self.into_str()
     }
 }
 

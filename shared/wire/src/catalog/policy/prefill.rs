@@ -27,9 +27,11 @@ impl StreamContinuation {
 }
 
 /// The form in which an upstream takes an assistant prefill.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum PrefillStyle {
     /// A final assistant message, which some releases repeat at the start of their answer.
+    #[strum(serialize = "llama.cpp")]
     LlamaCpp,
     /// A final assistant message with `continue_final_message`.
     Vllm,
@@ -39,15 +41,11 @@ pub enum PrefillStyle {
 
 impl PrefillStyle {
     /// All styles.
-    pub const ALL: [Self; 3] = [Self::LlamaCpp, Self::Vllm, Self::Anthropic];
+    pub const ALL: [Self; 3] = base::variants();
 
     /// The name in configuration files.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::LlamaCpp => "llama.cpp",
-            Self::Vllm => "vllm",
-            Self::Anthropic => "anthropic",
-        }
+        self.into_str()
     }
 
     /// The API in which the prefill is sent.

@@ -38,8 +38,9 @@ pub struct StatusFeed {
 }
 
 /// The status of a service, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum ServiceStatus {
     /// No incident.
     Operational,
@@ -53,15 +54,10 @@ pub enum ServiceStatus {
 
 impl ServiceStatus {
     /// All statuses.
-    pub const ALL: [Self; 4] = [Self::Operational, Self::Degraded, Self::PartialOutage, Self::MajorOutage];
+    pub const ALL: [Self; 4] = base::variants();
 
     /// The name in configuration files and feeds.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Operational => "operational",
-            Self::Degraded => "degraded",
-            Self::PartialOutage => "partial_outage",
-            Self::MajorOutage => "major_outage",
-        }
+        self.into_str()
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// A kind of tool that a provider runs against servers that the gateway does not know.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
 #[serde(rename_all = "snake_case")]
 pub enum ProviderTool {
     /// An MCP server, connector or other API that the request names.
@@ -14,7 +14,7 @@ pub enum ProviderTool {
 
 impl ProviderTool {
     /// All kinds.
-    pub const ALL: [Self; 2] = [Self::Mcp, Self::Web];
+    pub const ALL: [Self; 2] = base::variants();
 
     /// The name in configuration files.
     pub const fn as_str(self) -> &'static str {

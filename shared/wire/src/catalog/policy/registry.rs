@@ -27,8 +27,9 @@ pub struct RegistryEntry {
 }
 
 /// A quantity that a price charges for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum BillingUnit {
     Token,
     Image,
@@ -38,16 +39,11 @@ pub enum BillingUnit {
 
 impl BillingUnit {
     /// All units.
-    pub const ALL: [Self; 4] = [Self::Token, Self::Image, Self::Second, Self::Call];
+    pub const ALL: [Self; 4] = base::variants();
 
     /// The name in configuration files and model listings.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Token => "token",
-            Self::Image => "image",
-            Self::Second => "second",
-            Self::Call => "call",
-        }
+        self.into_str()
     }
 
     /// Whether `rates` charge for this unit.

@@ -42,8 +42,9 @@ pub struct Rule {
 }
 
 /// A way in which a call may leave the targets of its rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum RuleException {
     /// The rule is skipped if the call may use none of its targets, or if its condition is undecided.
     NextRule,
@@ -61,19 +62,11 @@ pub enum RuleException {
 
 impl RuleException {
     /// All exceptions.
-    pub const ALL: [Self; 6] =
-        [Self::NextRule, Self::LastResort, Self::Substitutes, Self::Canaries, Self::Shadow, Self::Moderation];
+    pub const ALL: [Self; 6] = base::variants();
 
     /// The name in configuration files.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::NextRule => "next_rule",
-            Self::LastResort => "last_resort",
-            Self::Substitutes => "substitutes",
-            Self::Canaries => "canaries",
-            Self::Shadow => "shadow",
-            Self::Moderation => "moderation",
-        }
+        self.into_str()
     }
 }
 

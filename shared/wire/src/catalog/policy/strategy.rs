@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 /// An order in which alternatives are tried. New variants go at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Strategy {
     /// As listed.
     Ordered,
@@ -24,27 +25,11 @@ pub enum Strategy {
 
 impl Strategy {
     /// All strategies.
-    pub const ALL: [Self; 7] = [
-        Self::Ordered,
-        Self::Weighted,
-        Self::Score,
-        Self::RoundRobin,
-        Self::Cheapest,
-        Self::Fastest,
-        Self::LeastOutstanding,
-    ];
+    pub const ALL: [Self; 7] = base::variants();
 
     /// The name in configuration files and request headers.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ordered => "ordered",
-            Self::Weighted => "weighted",
-            Self::Score => "score",
-            Self::RoundRobin => "round_robin",
-            Self::Cheapest => "cheapest",
-            Self::Fastest => "fastest",
-            Self::LeastOutstanding => "least_outstanding",
-        }
+        self.into_str()
     }
 
     /// The strategy of this name.

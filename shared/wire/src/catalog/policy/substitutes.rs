@@ -6,8 +6,9 @@ use base::{ModelName, Name};
 use serde::{Deserialize, Serialize};
 
 /// A condition under which substitutes serve a call. New variants go at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum SubstituteWhen {
     /// The model fails, is unreachable or is not live.
     Failing,
@@ -21,16 +22,11 @@ pub enum SubstituteWhen {
 
 impl SubstituteWhen {
     /// All conditions.
-    pub const ALL: [Self; 4] = [Self::Failing, Self::Limited, Self::OutOfBudget, Self::Always];
+    pub const ALL: [Self; 4] = base::variants();
 
     /// The name in configuration files.
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Failing => "failing",
-            Self::Limited => "limited",
-            Self::OutOfBudget => "out_of_budget",
-            Self::Always => "always",
-        }
+        self.into_str()
     }
 }
 
