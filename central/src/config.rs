@@ -434,7 +434,7 @@ mod tests {
 data = "/var/lib/portolan"
 id = 1
 seal_keys = "/etc/portolan/seal.keys"
-round_trip_ms = 80
+drain_s = 80
 [mesh]
 listen = "127.0.0.1:7001"
 credentials = "/etc/portolan/c1"
@@ -534,7 +534,7 @@ mesh = "127.0.0.1:7001"
         let text = GOOD
             .replace("id = 1\nseal", "id = \"one\"\nseal")
             .replace("listen = \"127.0.0.1:7001\"", "listne = \"127.0.0.1:7001\"")
-            .replace("round_trip_ms = 80", "round_trip_ms = 8000")
+            .replace("drain_s = 80", "drain_s = 800000")
             .replace("[admin]\nlisten = \"127.0.0.1:7101\"", "[admin]\nlisten = \"localhost\"")
             + "[[members]]\nid = 1\nname = \"c2\"\nregion = \"eu\"\nmesh = \"127.0.0.1:7001\"\n\
                [traces]\nendpoint = \"grpc://127.0.0.1:4317\"\n[usage]\nkeep_receipts_days = 500\n";
@@ -548,7 +548,7 @@ mesh = "127.0.0.1:7001"
             "central.toml:17:6: members[1].id: is already used by another member",
             "central.toml:20:8: members[1].mesh: is already used by another member",
             "members: 2 members tolerate no more failures",
-            "central.toml:5:17: round_trip_ms: must be between 1 and 2000",
+            "central.toml:5:11: drain_s: must be between 0 and",
             "central.toml:22:12: traces.endpoint: is not a collector URL; give the root of its OTLP endpoint",
         ] {
             assert!(got.iter().any(|fault| fault.contains(expected)), "{expected}\n{got:#?}");

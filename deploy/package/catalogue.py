@@ -215,7 +215,7 @@ def add_prices(portolan: str, models: list[Model], source: Path, providers: list
     text = "".join(
         f"{kind}:\n" + "".join(f"  - {json.dumps(one)}\n" for one in objects) for kind, objects in config.items()
     )
-    command = [portolan, "prices", "import", "--json", "-f", "-", "--from", str(source), *flags]
+    command = [portolan, "models", "prices", "import", "--json", "-f", "-", "--from", str(source), *flags]
     done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
     if done.returncode not in (0, 6):
         sys.exit(done.stdout + done.stderr)

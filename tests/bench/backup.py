@@ -108,7 +108,7 @@ def restore(mesh: Cluster, file: Path) -> None:
         mesh.stop(node)
         shutil.rmtree(mesh.data / "data" / node.name)
     central, began = mesh.nodes["central-eu"], time.monotonic()
-    command = [mesh.binary, "restore", str(file), "--config", central.config, "--json"]
+    command = [mesh.binary, "backup", "restore", str(file), "--config", central.config, "--json"]
     era = json.loads(subprocess.run(command, stdout=subprocess.PIPE, timeout=600, check=True).stdout)["era"]
     took = time.monotonic() - began
     figure("restore", took, "s", "<=", LIMIT_S)
@@ -128,8 +128,8 @@ def restore(mesh: Cluster, file: Path) -> None:
 def end_keys(mesh: Cluster, size: catalog.Size) -> None:
     """Revokes, deletes and replaces one key each, and waits until every edge knows."""
     mesh.operate("keys", "revoke", "key-2")
-    mesh.operate("delete", "budget", "key-3")
-    mesh.operate("delete", "key", "key-3")
+    mesh.operate("config", "delete", "budget", "key-3")
+    mesh.operate("config", "delete", "key", "key-3")
     (replaced,) = catalog.keys(size, range(4, 5))["keys"]
     mesh.apply({"keys": [{**replaced, "secret": catalog.secret(size.keys)}]})
     wait_for("the new secret", lambda: all(call(edge, size.keys) == 200 for edge in mesh.with_role("edge")))
@@ -140,7 +140,7 @@ def check_restored(mesh: Cluster, summary: Json, verdicts: Verdicts) -> None:
     for key, history in {0: "valid", **DEAD_KEYS}.items():
         wanted, statuses = 401 if key in DEAD_KEYS else 200, [call(edge, key) for edge in mesh.with_role("edge")]
         verdicts.check(f"a key that was {history} gets {wanted}", set(statuses) == {wanted}, statuses)
-    checked = mesh.run("ledger", "check")
+    checked = mesh.run("budgets", "ledger", "check")
     verdicts.check("the ledger balances", checked.returncode == 0, f"exit code {checked.returncode}")
     with closing(sqlite3.connect(mesh.data / "data/central-eu/usage.db")) as database:
         (found,) = database.execute("SELECT count(*) FROM receipts").fetchone()
@@ -157,7 +157,7 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
         wait_for("the catalog", lambda: call(edge, keys - 1) == 200)
         with ThreadPoolExecutor(32) as pool:
             list(pool.map(lambda key: call(edge, key), range(0, keys, ACTIVE_SHARE)))
-        wait_for("a receipt", lambda: mesh.query("receipts", "--limit", "1")["receipts"])
+        wait_for("a receipt", lambda: mesh.query("usage", "receipts", "--limit", "1")["receipts"])
         mesh.stop(central)
         began = time.monotonic()
         copy_receipts(mesh.data / "data" / central.name / "usage.db", receipts)

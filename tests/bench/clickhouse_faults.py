@@ -95,7 +95,7 @@ class Mesh:
 
     def follow_cursor(self) -> None:
         """Reads the receipts after the saved cursor, if that is possible now."""
-        done = self.cluster.run("export-receipts", "--cursor-file", str(self.cluster.home / "cursor"))
+        done = self.cluster.run("usage", "export", "--cursor-file", str(self.cluster.home / "cursor"))
         self._exported += [json.loads(line)["receipt"] for line in done.stdout.splitlines()]
 
     def counted(self) -> list[Work]:
@@ -200,13 +200,13 @@ def migration(mesh: Mesh, options: argparse.Namespace) -> None:
     with ClickHouse("debian") as server:
         proxies = {node.name: Proxy(server.url) for node in mesh.centrals}
         use_clickhouse(cluster, lambda node: proxies[node.name].url, user="writer")
-        refusal = cluster.run("usage-store", "migrate").stderr.strip()
+        refusal = cluster.run("usage", "store", "migrate").stderr.strip()
         mesh.verdicts.check("missing tables are explained", "usage store schema" in refusal, refusal)
         killed = mesh.kill_after_insert(proxies, "totals")
-        schema = [cluster.binary, "usage-store", "schema", "--config", mesh.centrals[0].config, "--server-version=18"]
+        schema = [cluster.binary, "usage", "store", "schema", "--config", mesh.centrals[0].config, "--server-version=18"]
         for statement in subprocess.check_output(schema, text=True).split(";")[:-1]:
             server.sql(statement)
-        done = cluster.run("usage-store", "migrate")
+        done = cluster.run("usage", "store", "migrate")
         is_done = done.returncode == 0 and len(killed) == 1
         mesh.verdicts.check("the migration outlasts its leader", is_done, (done.stderr + done.stdout).strip())
         restart(cluster, killed[0])
@@ -256,7 +256,7 @@ def restore(mesh: Mesh, options: argparse.Namespace) -> None:
         for node in mesh.centrals:
             cluster.stop(node)
             shutil.rmtree(cluster.data / "data" / node.name)
-        subprocess.check_output([cluster.binary, "restore", file, "--config", mesh.centrals[0].config])
+        subprocess.check_output([cluster.binary, "backup", "restore", file, "--config", mesh.centrals[0].config])
         restart(cluster, mesh.centrals[0])
         wait_for("the edges", lambda: not cluster.query("status")["awaited_edges"], poll_s=1)
         with mesh.load():

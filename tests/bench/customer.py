@@ -168,7 +168,7 @@ def judge_bills(mesh: Cluster, server: ModelServer, calls: list[Call], verdicts:
     spent = sum(row["spent"] for row in mesh.query("budgets")["budgets"] if row["budget"].startswith("key-"))
     figures = f"${spent / 1e9:.4f} for ${counted / 1e9:.4f}, {(spent / counted - 1) * 100:+.3f} %"
     verdicts.check("budgets are charged within 1 % of the server's count", abs(spent / counted - 1) <= 0.01, figures)
-    verdicts.check("the ledger balances", mesh.run("ledger", "check").returncode == 0, "")
+    verdicts.check("the ledger balances", mesh.run("budgets", "ledger", "check").returncode == 0, "")
 
 
 def with_failures(mesh: Cluster, load: Load, seconds: float, verdicts: Verdicts) -> list[Call]:
@@ -208,7 +208,7 @@ def without_central(mesh: Cluster, load: Load, seconds: float, earlier: list[Cal
     verdicts.check("without central: no request breaks", all(call.result != "broken" for call in calls), "")
     for node in mesh.with_role("central"):
         mesh.start(node)
-    wait_for("central", lambda: mesh.run("epochs").returncode == 0, poll_s=1)
+    wait_for("central", lambda: mesh.run("config", "history").returncode == 0, poll_s=1)
     return calls
 
 

@@ -217,7 +217,7 @@ def check_batches(tenants: list[Tenant], losses: list[Loss], server: ModelServer
 
 def check_money(fleet: Fleet, server: ModelServer, verdicts: Verdicts) -> None:
     """Compares each tenant's bill and budget with the model server's count."""
-    receipts, ledger = fleet.receipts(), fleet.query("ledger", "check")
+    receipts, ledger = fleet.receipts(), fleet.query("budgets", "ledger", "check")
     for number in range(SIZE.tenants):
         name, rows = f"tenant-{number}", [row for row in ledger["rows"] if row["name"] == f"key-{number}"]
         served = sum(work.cost for tag, works in server.work.items() if tag.startswith(f"{number}-") for work in works)

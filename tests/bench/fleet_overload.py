@@ -123,7 +123,7 @@ class Benchmark:
         for count in (1, 3, 10):
             for times in (2, 10):
                 self._overload(f"model, {count} edges", Clients(self._edges(count), "slow"), SLOTS, times)
-        receipts = self._fleet.query("receipts", "--model", "slow")["receipts"]
+        receipts = self._fleet.query("usage", "receipts", "--model", "slow")["receipts"]
         charged, reached = sum(one["cost"] > 0 for one in receipts), len(self._slow.work["load"])
         self.verdicts.check("shed requests are free", charged <= reached, f"{charged} charged, {reached} at the server")
 

@@ -37,7 +37,7 @@ mapfile -t central < <(fact '.nodes[] | select(.role == "central") | .name')
 check() { # asked until central answers, which an election may delay
     local report
     for _ in $(seq 100); do
-        if report=$(operate ledger check --json 2>"$dir/check.log"); then
+        if report=$(operate budgets ledger check --json 2>"$dir/check.log"); then
             jq -e .balanced >/dev/null <<<"$report" && echo balanced || { echo "NOT BALANCED: $report"; failed=1; }
             return
         fi

@@ -104,7 +104,7 @@ class Benchmark:
             if self.options.clickhouse:
                 server = f'url = "{self.options.clickhouse}"\nuser = "default"\ndatabase = "{database}"'
                 members.restart_members(cluster, f'[usage]\nstore = "clickhouse"\n[usage.clickhouse]\n{server}')
-                wait_for("the switch", lambda: cluster.query("usage-store", "status")["store"] == "clickhouse", 60, 1)
+                wait_for("the switch", lambda: cluster.query("usage", "store", "status")["store"] == "clickhouse", 60, 1)
             else:
                 limit = self.options.max_mib
                 members.restart_members(cluster, f"[usage]\nmax_mib = {limit}" if limit else "")
@@ -123,7 +123,7 @@ class Benchmark:
         with contextlib.ExitStack() as stack:
             for home, address in zip(homes, addresses, strict=True):
                 who = ["--role=edge", "--region=eu", f"--node={home.name}", f"--out={home}"]
-                issue = [cluster.binary, "pki", "issue", f"--dir={cluster.data}/pki", *who]
+                issue = [cluster.binary, "nodes", "pki", "issue", f"--dir={cluster.data}/pki", *who]
                 subprocess.run(issue, check=True, capture_output=True)
                 command = [self.options.load, "edge", str(home), address, str(count), str(rate), *more]
                 edges.append(subprocess.Popen(command, stdout=stack.enter_context((home / "progress").open("w"))))

@@ -67,7 +67,7 @@ def gateway(portolan: str, config: Path, data: Path, stop: signal.Signals) -> It
 def accepts_joins(portolan: str, config: Path, data: Path) -> bool:
     """Whether a gateway that starts in the new directory `data` issues a join token."""
     with gateway(portolan, config, data, signal.SIGKILL):
-        command = [portolan, "tokens", "create", "--role", "edge", "--region", "us", "--mesh", str(data)]
+        command = [portolan, "nodes", "join-tokens", "create", "--role", "edge", "--region", "us", "--mesh", str(data)]
         return subprocess.run(command, capture_output=True, env={}, check=False).returncode == 0
 
 

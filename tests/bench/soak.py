@@ -130,8 +130,8 @@ class Traffic:
         oldest = f"key-{self._keys.start}"
         self._mesh.apply(hourly_keys(range(self._keys.stop, self._keys.stop + 1)))
         self._keys = range(self._keys.start + 1, self._keys.stop + 1)
-        self._mesh.operate("delete", "budget", oldest, "--yes")
-        self._mesh.operate("delete", "key", oldest, "--yes")
+        self._mesh.operate("config", "delete", "budget", oldest, "--yes")
+        self._mesh.operate("config", "delete", "key", oldest, "--yes")
 
     async def warm_up(self, seconds: int) -> None:
         """Sends conversations of a few end users, slowly enough that the edges record every request."""

@@ -115,7 +115,7 @@ def finish_upgrade(fleet: Fleet, new: str) -> None:
             lambda: all(member["reachable"] for member in fleet.query("status")["members"]),
             ignoring=RuntimeError,
         )
-    wait_for("the newest level", lambda: fleet.operate("level", "5"), poll_s=1, ignoring=RuntimeError)
+    wait_for("the newest level", lambda: fleet.operate("nodes", "level", "5"), poll_s=1, ignoring=RuntimeError)
 
 
 def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts, new: str) -> None:
@@ -127,7 +127,7 @@ def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts, new: str) -> Non
 
     before, file = len(content()), fleet.home / "other.yaml"
     file.write_text("tenants: [{name: other}]")
-    fleet.operate("apply", "-f", str(file), "--prune")
+    fleet.operate("config", "apply", "-f", str(file), "--prune")
     if fleet.query("status")["level"] < 5:
         finish_upgrade(fleet, new)
     else:

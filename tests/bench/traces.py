@@ -135,7 +135,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=30)
     arguments = parser.parse_args()
     listen = f"127.0.0.1:{free_port()}"
-    command = [arguments.binary, "demo", "--listen", listen, "--first-token-ms", "0", "--tokens-per-s", "0"]
+    command = [arguments.binary, "nodes", "demo", "--listen", listen, "--first-token-ms", "0", "--tokens-per-s", "0"]
     with tempfile.TemporaryDirectory() as directory:
         collector = Collector(Path(directory))
         os.environ["SSL_CERT_FILE"] = str(collector.certificate)

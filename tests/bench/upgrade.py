@@ -5,7 +5,7 @@
 
 Clients play a load balancer: they leave out an edge while it is being replaced. They never retry.
 The format level is raised to that of the new executable, unless both have the same.
-From level 3, the load also has tags, labels and shared limits, and stored objects are read after each step.
+The load also has tags, labels and shared limits, and stored objects are read after each step.
 """
 
 import argparse
@@ -77,8 +77,8 @@ class Load:
             thread.join()
 
 
-class Level3:
-    """Settings and stored objects of level 3, which every mix of versions must keep."""
+class KeptState:
+    """Settings and stored objects, which every mix of versions must keep."""
 
     def __init__(self, mesh: Cluster) -> None:
         self._mesh = mesh
@@ -155,14 +155,14 @@ def upgrade(mesh: Cluster, load: Load, new: str, level: int, verdicts: Verdicts,
         mesh.apply(catalog.keys(SIZE, range(added, added + 1)))
         check()
     if level > old_level:
-        refusal = mesh.run("level", str(level)).stderr.strip()
+        refusal = mesh.run("nodes", "level", str(level)).stderr.strip()
         verdicts.check("the level is refused while an edge is old", "edge-ap" in refusal, refusal)
     replace(mesh, load, mesh.nodes["edge-ap"], new)
     found = mesh.query("status")["level"]
     verdicts.check(f"new nodes alone leave the level at {old_level}", found == old_level, found)
-    refusal = mesh.run("level", str(level + 1)).stderr.strip()
+    refusal = mesh.run("nodes", "level", str(level + 1)).stderr.strip()
     verdicts.check("an unknown level is refused", f"knows only level {level}" in refusal, refusal)
-    mesh.operate("level", str(level))
+    mesh.operate("nodes", "level", str(level))
     time.sleep(3 * MIXED_S)
     check()
     found = mesh.query("status")["level"]
@@ -189,11 +189,10 @@ def main() -> None:
         mesh.apply({"providers": [vendor], "models": models, **catalog.tenants(SIZE), **catalog.keys(SIZE, range(3))})
         edges = mesh.with_role("edge")
         wait_for("the catalog", lambda: all(request(edge, catalog.secret(0), "/v1/models")[0] == 200 for edge in edges))
-        level_3 = Level3(mesh) if mesh.query("status")["level"] >= 3 else None
-        load = Load(mesh, {"x_portolan_tags": TAG} if level_3 else {})
-        if level_3:
-            level_3.store_objects(load)
-        upgrade(mesh, load, new, level, verdicts, level_3.check if level_3 else lambda: None)
+        kept = KeptState(mesh)
+        load = Load(mesh, {"x_portolan_tags": TAG})
+        kept.store_objects(load)
+        upgrade(mesh, load, new, level, verdicts, kept.check)
         load.stop()
 
         failed = [f"{status} {body[:200]!r}" for status, body in load.results.values() if status != 200]
@@ -203,9 +202,8 @@ def main() -> None:
         billed = sum(row["cost"] for row in mesh.receipts() if row["values"]["kind"] == "call")
         counted = sum(works[-1].cost for tag, works in server.work.items() if tag in load.results)
         verdicts.check("receipts equal the server's count", billed == counted, f"{billed} and {counted} nano-dollars")
-        if level_3:
-            level_3.judge(verdicts)
-        verdicts.check("the ledger balances", mesh.run("ledger", "check").returncode == 0, "")
+        kept.judge(verdicts)
+        verdicts.check("the ledger balances", mesh.run("budgets", "ledger", "check").returncode == 0, "")
         verdicts.check("no node exits by itself", not mesh.exited_by_themselves(), mesh.exited_by_themselves())
         verdicts.finish()
 

@@ -30,7 +30,7 @@ models:
   - {name: peer, operations: [transcriptions, speech], price: {input: 0}, replicas: [{name: a, region: us, url: "$sink"}]}
   - {name: relayed, operations: [transcriptions], price: {input: 0}, provider: sink}
 END
-operate apply -f "$dir/models.yaml" >/dev/null
+operate config apply -f "$dir/models.yaml" >/dev/null
 head -c 100000000 /dev/urandom >"$dir/large"
 head -c 1000 /dev/urandom >"$dir/small"
 edge=$(fact '.nodes[] | select(.name == "edge-eu") | .plain')

@@ -95,7 +95,7 @@ test("a model of the files is read-only, and is latched and returned in one regi
   await ui.page.getByText("Configuration files own this model").waitFor();
   assert.equal(await button(ui, "Change price").count(), 0);
   const [download] = await Promise.all([ui.page.waitForEvent("download"), ui.press(button(ui, "Download as YAML"))]);
-  assert.match(await mesh.cli("plan", "-f", await download.path()), /Nothing to change/);
+  assert.match(await mesh.cli("config", "plan", "-f", await download.path()), /Nothing to change/);
 
   await ui.press(button(ui, "Cordon").first());
   await ui.page.getByRole("table", { name: "Predicted effect" }).getByText("us", { exact: true }).waitFor();

@@ -42,12 +42,12 @@ install_pebble
 enter_work_directory
 at_exit stop_server pebble
 {
-    portolan pki init --mesh test
-    portolan pki seal-key --out seal.keys
-    portolan pki listener --name 127.0.0.1 --out pebble
-    portolan pki issue --role operator --region eu --node operator --out operator
-    for node in c1 c2 c3; do portolan pki issue --role central --region eu --node $node --out $node; done
-    for node in api web plain; do portolan pki issue --role edge --region eu --node $node --out $node; done
+    portolan nodes pki init --mesh test
+    portolan nodes pki seal-key --out seal.keys
+    portolan nodes pki listener --name 127.0.0.1 --out pebble
+    portolan nodes pki issue --role operator --region eu --node operator --out operator
+    for node in c1 c2 c3; do portolan nodes pki issue --role central --region eu --node $node --out $node; done
+    for node in api web plain; do portolan nodes pki issue --role edge --region eu --node $node --out $node; done
 } >pki.log
 openssl rand 48 | basenc --base64url >external.key
 write_places

@@ -30,10 +30,10 @@ check "the file is applied" await has_records --object 'model m'
 cp "$(mesh_info .operator)/ca.pem" .
 secret=$(portolan keys create ci --tenant acme --app web --json | jq -er .secret)
 portolan keys rotate ci >/dev/null
-portolan delete key ci --yes >/dev/null
-portolan replica-tokens create m >/dev/null
-token=$(portolan admin-tokens create reader --role viewer)
-as_token whoami >/dev/null
+portolan config delete key ci --yes >/dev/null
+portolan models replica-tokens create m >/dev/null
+token=$(portolan auth tokens create reader --role viewer)
+as_token auth status >/dev/null
 if as_token audit list 2>/dev/null; then die "a viewer reads the audit log"; fi
 portolan backup mesh.backup >/dev/null
 for action in keys.change replica_token.create admin_token.create sign_in request backup.download; do

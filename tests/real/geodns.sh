@@ -130,11 +130,11 @@ await logged 1 "reloaded the GeoIP data"
 await swedes_get 127.0.0.11
 echo "PASS taken: a database of countries"
 
-"$portolan" shift ap --mesh "$data/mesh" >/dev/null
+"$portolan" regions evacuate ap --mesh "$data/mesh" >/dev/null
 ruled=$(date +%s%3N)
 await swedes_get 127.0.0.12
 echo "PASS a region that central rules out left the answers after $(($(date +%s%3N) - ruled)) ms"
-"$portolan" return ap --mesh "$data/mesh" >/dev/null
+"$portolan" regions resume ap --mesh "$data/mesh" >/dev/null
 await swedes_get 127.0.0.11
 
 kill -KILL "$(edge ap pid)"

@@ -111,23 +111,23 @@ start_cluster() {
     done >/dev/null
     check "the controllers run" await get api/v1/namespaces/eu/configmaps/kube-root-ca.crt
     python3 "$kubelet" "$HOME" "$PORTOLAN" &
-    portolan pki init --mesh test >/dev/null
-    portolan pki issue --role operator --region eu --node alice --out operator >/dev/null
-    portolan pki seal-key --out seal.keys >/dev/null
+    portolan nodes pki init --mesh test >/dev/null
+    portolan nodes pki issue --role operator --region eu --node alice --out operator >/dev/null
+    portolan nodes pki seal-key --out seal.keys >/dev/null
 }
 
 create_secrets() { # region, members
     kubectl -n "$1" create secret generic portolan-seal-keys --from-file seal.keys
     for member in "${@:2}"; do
-        portolan pki issue --role central --region "$1" --node "$member" --out "$member"
+        portolan nodes pki issue --role central --region "$1" --node "$member" --out "$member"
         kubectl -n "$1" create secret generic "$member" --from-file "$member"
     done
 } >/dev/null
 
-create_token() { portolan tokens create --role edge --region "$1" --ttl 365d >token; }
+create_token() { portolan nodes join-tokens create --role edge --region "$1" --ttl 365d >token; }
 
 admit_edges() { # regions
-    check "central has a leader, and signs certificates" await portolan pki delegate --dir pki
+    check "central has a leader, and signs certificates" await portolan nodes pki delegate --dir pki
     for region in "$@"; do
         check "a token for $region" await create_token "$region"
         kubectl -n "$region" create secret generic portolan-join-token --from-file token >/dev/null
@@ -136,7 +136,7 @@ admit_edges() { # regions
 }
 
 apply() { # the model, further fields of the key
-    portolan apply -f - >/dev/null <<YAML
+    portolan config apply -f - >/dev/null <<YAML
 models: [{name: m, context: 8192, price: {input: 1, output: 2}, $1}]
 tenants: [{name: t}]
 apps: [{tenant: t, name: a}]
@@ -194,7 +194,7 @@ YAML
     release eu
     release us --set edge.replicas=1
     admit_edges eu us
-    lan "$PORTOLAN" demo --listen 10.244.0.1:8000 --tokens-per-s 20 &>log/demo.log &
+    lan "$PORTOLAN" nodes demo --listen 10.244.0.1:8000 --tokens-per-s 20 &>log/demo.log &
     check "central accepts a model" await apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
     check "an edge serves" await serves eu edge-1
     check "another region's edge serves through it" await serves us edge-0
@@ -219,7 +219,7 @@ join:
 edge: {lameDuckSeconds: 1, trustedProxies: [10.244.0.1]}
 YAML
     portolan serve --data first --region eu --advertise 10.244.0.1 &>log/first.log &
-    portolan demo --listen 10.244.0.1:8000 &>log/demo.log &
+    portolan nodes demo --listen 10.244.0.1:8000 &>log/demo.log &
     check "the first machine accepts a model" await apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
     portolan regions add us >token
     kubectl -n us create secret generic portolan-join --from-file token >/dev/null
@@ -249,7 +249,7 @@ test_scale_down() {
     check "the edge is scaled away" await is_rolled_out
     check "it has left the mesh" await shows '[.. | strings | select(. == "edge-eu-1")] == []' status
     check "it has returned its credit" await shows '[.. | objects | select(.edge? == "edge-eu-1")] == []' leases
-    check "the ledger balances" await portolan ledger check
+    check "the ledger balances" await portolan budgets ledger check
     rm -r claims/eu/data-portolan-edge-1
     kubectl -n eu scale statefulset portolan-edge --replicas 2 >/dev/null
     check "it joins again with an empty volume, and serves" await serves eu edge-1
@@ -260,7 +260,7 @@ test_upgrade() {
     serves_tls() {
         request "https://$api:8080" '"model": "m", "max_tokens": 8' --cacert pki/listeners-ca.pem -D - | grep -i '^alt-svc: h3=":444"'
     }
-    portolan pki listener --name "$api" --out listener >/dev/null
+    portolan nodes pki listener --name "$api" --out listener >/dev/null
     kubectl -n eu create secret tls api --cert listener/listener.pem --key listener/listener.key >/dev/null
     check "an upgrade that reorders members is refused" fails_with 'would move to another pod' release eu \
         -f <(sed -n '1p; 2h; 3{p;x;p}; 4p' mesh.yaml)
@@ -295,7 +295,7 @@ test_new_addresses() {
     check "central accepts a change" await apply 'output_cap: 512, replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
     check "an edge serves again" await serves eu edge-0
     check "another region's edge serves again" await serves us edge-0
-    check "the ledger balances" await portolan ledger check
+    check "the ledger balances" await portolan budgets ledger check
 }
 
 # The console, a trusted proxy and edges without volumes.
@@ -313,15 +313,15 @@ YAML
     create_secrets eu central-1
     release eu --set edge.storage.persistent=false
     admit_edges eu
-    lan "$PORTOLAN" demo --listen 10.244.0.1:8000 &>log/demo.log &
+    lan "$PORTOLAN" nodes demo --listen 10.244.0.1:8000 &>log/demo.log &
     apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]' 'allowed_ips: [192.0.2.7]'
     check "an edge without a volume serves the client behind a trusted proxy" await serves_client 192.0.2.7
     check "it refuses another client of that proxy" fails_with 'error: 40' serves_client 192.0.2.8
     check "only central has a volume" has '.items | length == 1' api/v1/persistentvolumeclaims
     kubectl -n eu delete pods -l app.kubernetes.io/component=edge >/dev/null
     check "its replacement serves" await serves_client 192.0.2.7
-    check "the ledger balances" await portolan ledger check
-    token=$(portolan admin-tokens create browser --role admin 2>/dev/null)
+    check "the ledger balances" await portolan budgets ledger check
+    token=$(portolan auth tokens create browser --role admin 2>/dev/null)
     check "the console needs a sign-in" fails_with 401 lan curl -fsS "$console/v1/status"
     check "an admin token signs in to it" lan curl -fsS "$console/v1/console/session" -H "x-portolan-console: 1" \
         -H "origin: $console" --json "{\"token\": \"$token\"}"
@@ -337,7 +337,7 @@ test_acme() {
     }
     resolves() { lan dig +short +time=1 @10.244.0.1 api.mesh.test "$@" | grep -x 10.244.0.1; }
     write_places
-    portolan pki listener --name 10.244.0.1 --out pebble >/dev/null
+    portolan nodes pki listener --name 10.244.0.1 --out pebble >/dev/null
     kubectl -n eu create secret generic places --from-file places.mmdb >/dev/null
     kubectl -n eu create secret generic acme-ca --from-file ca.crt=pki/listeners-ca.pem >/dev/null
     cat >>mesh.yaml <<'YAML'
@@ -419,7 +419,7 @@ YAML
     check "the driver cannot change the mesh's pods" fails_with no kubectl auth can-i patch pods -n eu --as "$account"
     check "the driver reports" await are_stages '[]'
     apply "$placed"
-    portolan placement apply --no-wait >/dev/null
+    portolan models placement apply --no-wait >/dev/null
     check "the driver starts a pod" await are_stages '["ready"]'
     answers() { request "http://$(address eu edge-0):8080" '"model": "m", "max_tokens": 1'; }
     check "the pod serves" await answers
@@ -432,7 +432,7 @@ YAML
     apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
     check "the replica drains" await are_stages '["draining"]'
     apply "$placed"
-    portolan placement apply --no-wait >/dev/null
+    portolan models placement apply --no-wait >/dev/null
     check "a second pod is pending" await has '.items | length == 2' api/v1/namespaces/models/pods
     check "the status names the pending pod" await shows '.fleets.eu.troubles[0] | test("m-v1-.*Pending")' placement status
     touch enough

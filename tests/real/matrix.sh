@@ -59,7 +59,7 @@ models:
   - {name: $1, dialect: $2, $by, ${4//$'\n'/ }}
   - {name: mark-$marks, dialect: $2, $by, ${4//$'\n'/ }}
 END
-    operate apply -f "$data/model.yaml" >/dev/null
+    operate config apply -f "$data/model.yaml" >/dev/null
     for url in $(fact '.nodes[].plain // empty'); do
         curl -sf -o /dev/null --retry 20 --retry-all-errors --retry-delay 1 -H "authorization: Bearer $KEY" "$url/v1/models/mark-$marks"
     done
@@ -154,7 +154,7 @@ for backend in $backends; do
         check
     done
 done
-operate ledger check >/dev/null || { echo "FAIL the ledger does not balance" && failed=1; }
+operate budgets ledger check >/dev/null || { echo "FAIL the ledger does not balance" && failed=1; }
 
 echo "| backend | path | checks passed, of those run |"
 awk '/^(PASS|FAIL) / {

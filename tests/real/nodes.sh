@@ -41,7 +41,7 @@ TOML
     spawn "$1" portolan edge --config "$1.toml"
 }
 operate() { portolan "$@" --admin c1.test:7443 --credentials alice; }
-join() { portolan join --central c1.test:7400 --token-file "$1" --name "$2" --out "${3:-$2}"; } # token, name, directory
+join() { portolan nodes join --central c1.test:7400 --token-file "$1" --name "$2" --out "${3:-$2}"; } # token, name, directory
 call() {
     curl -fsS --noproxy '*' --max-time 10 -o /dev/null "http://$1.test:8080/v1/chat/completions" -H "authorization: Bearer $key" \
         -H 'content-type: application/json' -d '{"model":"cent","messages":[{"role":"user","content":"hi"}]}'
@@ -51,11 +51,11 @@ expiry() {
 }
 expires_after() { for node in "${@:2}"; do [ "$(expiry "$node")" -gt "$1" ] || return 1; done; } # time, nodes...
 has_passed() { [ "$EPOCHSECONDS" -gt "$1" ]; }
-members_moved() { operate members list --json | jq -e "all(.members[]; .mesh | startswith(\"127.0.$subnet.\"))"; }
+members_moved() { operate nodes members list --json | jq -e "all(.members[]; .mesh | startswith(\"127.0.$subnet.\"))"; }
 state() { operate nodes list --json | jq -r ".[] | select(.name == \"$1\") | .state"; }
 served() { wc -l <served; }
 has_served() { [ "$(served)" -ge "$1" ]; }
-ledger() { operate ledger check --json | jq -r ".rows[0] | $1"; }
+ledger() { operate budgets ledger check --json | jq -r ".rows[0] | $1"; }
 has_all_receipts() { [ "$(ledger '.receipts / 10000000')" = "$(served)" ]; }
 alerts() { # expiry; prints 1 if the shipped warning fires for it after two hours, else 0
     for count in 0 1; do
@@ -103,20 +103,20 @@ providers: [{name: vendor, base_url: "http://127.0.0.1:8000", credential: sk-fir
 models: [{name: cent, provider: vendor, price: {input: 0, output: 0, call: 0.01}, context: 8192, output_cap: 64}]
 YAML
 {
-    portolan pki init --mesh test
-    portolan pki seal-key --out seal.keys
-    portolan pki issue --role operator --region eu --node alice --out alice
-    portolan pki issue --role operator --region eu --node bob --out bob --days 1
-    portolan pki issue --role central --region eu --node c1 --out c1
+    portolan nodes pki init --mesh test
+    portolan nodes pki seal-key --out seal.keys
+    portolan nodes pki issue --role operator --region eu --node alice --out alice
+    portolan nodes pki issue --role operator --region eu --node bob --out bob --days 1
+    portolan nodes pki issue --role central --region eu --node c1 --out c1
 } &>pki.log
 
 echo "-- edges join with one token"
 move 1 c{1,2,3} e{1,2,3}
 central c1
-await operate apply -f mesh.yaml
-check "no token without a delegated CA" fails_with "pki delegate" operate tokens create --region eu
-await operate pki delegate --validity 20s
-operate tokens create --region eu --uses 2 >token 2>>pki.log
+await operate config apply -f mesh.yaml
+check "no token without a delegated CA" fails_with "pki delegate" operate nodes join-tokens create --region eu
+await operate nodes pki delegate --validity 20s
+operate nodes join-tokens create --region eu --uses 2 >token 2>>pki.log
 join token e1 >>pki.log
 # A join retries a name that is taken, so e1 must renew its certificate meanwhile.
 edge e1
@@ -142,19 +142,19 @@ echo "PASS both edges reach the provider through the new address"
 
 echo "-- certificates of 20 s renew themselves"
 for node in c2 c3; do
-    operate tokens create --role central --region eu --uses 1 --name $node >central-token 2>>pki.log
+    operate nodes join-tokens create --role central --region eu --uses 1 --name $node >central-token 2>>pki.log
     join central-token $node >>pki.log
     central $node
-    await operate members add --id ${node#c} --name $node --region eu --mesh-address $node.test:7400
+    await operate nodes members add --id ${node#c} --name $node --region eu --mesh-address $node.test:7400
 done
 await expires_after $((EPOCHSECONDS + 21)) c2 c3 e1 e2
 await has_passed "$first"
 check "a read-only directory has its renewal in the data directory" equals "$(ls data/e2/renewed.pem)" data/e2/renewed.pem
 check "the alert fires for a short validity" equals "$(alerts "$(expiry e1)")" 1
-operate pki delegate --validity 365d >>pki.log
+operate nodes pki delegate --validity 365d >>pki.log
 await expires_after $((EPOCHSECONDS + 364 * 86400)) c1 c2 c3 e1 e2
 check "the alert ends after a renewal, also of an offline certificate" equals "$(alerts "$(expiry c1)")" 0
-check "an operator is warned" equals "$(portolan epochs --admin c1.test:7443 --credentials bob 2>&1 | grep -c 'pki rotate')" 1
+check "an operator is warned" equals "$(portolan config history --admin c1.test:7443 --credentials bob 2>&1 | grep -c 'pki rotate')" 1
 
 echo "-- all nodes are killed, and start on new addresses"
 await has_all_receipts
@@ -167,15 +167,15 @@ await call e2
 await members_moved
 echo "PASS the mesh serves, and lists the new addresses"
 sed -i 's/sk-first/sk-second/' mesh.yaml
-operate apply -f mesh.yaml >>pki.log
-check "a new credential has an epoch" equals "$(operate epochs --json | jq -r '.[0].note')" "replace the credential of provider vendor"
+operate config apply -f mesh.yaml >>pki.log
+check "a new credential has an epoch" equals "$(operate config history --json | jq -r '.[0].note')" "replace the credential of provider vendor"
 await call e1
 check "the provider gets it" equals "$(tail -1 served)" "Bearer sk-second"
 
 echo "-- an edge is scaled away under load, and another takes its name"
 await has_all_receipts
 crashed=$(ledger .crash)
-operate tokens create --region eu >token 2>>pki.log
+operate nodes join-tokens create --region eu >token 2>>pki.log
 clients=()
 at_exit touch "$work/quiet"
 for node in e1 e3 e3 e3 e3; do
@@ -196,11 +196,11 @@ touch quiet
 wait "${clients[@]}"
 await has_all_receipts
 check "the ledger has each of the provider's $(served) calls, and no further charge" equals "$(ledger '"\(.balanced) \(.crash) \(.orphaned)"')" "true $crashed 0"
-check "e3 holds no credit" equals "$(operate leases --json | jq '[.rows[] | select(.edge == "e3")] | length')" 0
+check "e3 holds no credit" equals "$(operate budgets leases --json | jq '[.rows[] | select(.edge == "e3")] | length')" 0
 mv e3-1 e3 && edge e3 && await_exit e3
 check "the name's first holder is refused" equals "$exit_status $(grep -c 'certificate is revoked' e3.log)" "1 1"
 join token unused >>pki.log
-operate nodes remove unused --yes >>pki.log
+operate nodes delete unused --yes >>pki.log
 check "a name that never registered is freed" equals "$(join token unused second | grep -c 'now holds')" 1
 
 echo "-- revocation"
@@ -208,10 +208,10 @@ operate nodes revoke e1 --yes &>>pki.log
 await_exit e1
 check "a revoked edge exits" equals "$exit_status $(state e1)" "1 revoked"
 check "an earlier token does not bring it back" fails_with "revoked after this token" join token e1 other
-check "its credit blocks its removal" fails_with "leases lost" operate nodes remove e1 --yes
+check "its credit blocks its removal" fails_with "leases lost" operate nodes delete e1 --yes
 {
-    operate leases lost e1 --reason revoked --yes
-    operate nodes remove e1 --yes
+    operate budgets leases lost e1 --reason revoked --yes
+    operate nodes delete e1 --yes
     operate nodes revoke bob --role operator --yes
 } >>pki.log
 await grep -q bob data/c1/directory
@@ -227,11 +227,11 @@ await call e2
 echo "-- the CA is rotated"
 umount e2
 {
-    portolan pki rotate --authority
-    portolan pki rotate --trust-only --credentials c1 c2 c3 alice
+    portolan nodes pki rotate --authority
+    portolan nodes pki rotate --trust-only --credentials c1 c2 c3 alice
 } >>pki.log 2>&1 || die "pki rotate failed: $(tail -2 pki.log)"
 cp pki/ca.pem e2
-await operate pki delegate
+await operate nodes pki delegate
 has_new_ca() { isolated openssl x509 -in pki/ca.pem -out new-ca.pem && isolated openssl verify -CAfile new-ca.pem {c1,c2,c3,e2}/node.pem; }
 await has_new_ca
 await call e2

@@ -37,7 +37,7 @@ is_billed() { run "portolan usage" | grep search >/dev/null; }
 # apply LINE...: applies the page's file with further fields of the issuer.
 apply() {
     { block tenants: && printf '    %s\n' "$@"; } >changed.yaml
-    portolan apply -f changed.yaml --mesh data --yes >/dev/null
+    portolan config apply -f changed.yaml --mesh data --yes >/dev/null
 }
 
 start_oidc "$oidc_port"
@@ -90,7 +90,7 @@ echo "PASS 20 unknown keys caused $caused fetch(es)"
 apply "$(block deny:)"
 await answers 401 "$first"
 apply "refresh_s: 10" "max_stale_s: 20"
-portolan get issuer corp --mesh data | grep subjects >/dev/null || die "a file without the deny-list lifted it"
+portolan config show issuer corp --mesh data | grep subjects >/dev/null || die "a file without the deny-list lifted it"
 apply "refresh_s: 10" "max_stale_s: 20" "deny: {subjects: [], token_ids: []}"
 await answers 200 "$first"
 echo "PASS the deny-list ends a remembered token"

@@ -27,7 +27,7 @@ admin() { # a path, then options of curl
     curl -sS --noproxy '*' --fail-with-body --insecure --cert "$operator/node.pem" --key "$operator/node.key" "$url$1" "${@:2}"
 }
 
-portolan openapi >printed.json
+portolan config openapi >printed.json
 admin /v1/openapi.json >served.json
 check "the printed document is the served one" cmp printed.json served.json
 check "and the committed one" cmp printed.json "$repository/docs/openapi.json"

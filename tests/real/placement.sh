@@ -32,7 +32,7 @@ shows() { operate "${@:2}" --json | jq -e "$1"; }
 runs() { shows "[.fleets | to_entries[] | .key + \" \" + .value.replicas[].version] == [\"$1\"]" placement status; }
 # The speed is overstated, so that one replica is enough whatever the machine.
 place() {
-    operate apply -f - >/dev/null <<YAML
+    operate config apply -f - >/dev/null <<YAML
 models:
   - name: smol
     price: {input: 0, output: 0}
@@ -42,7 +42,7 @@ models:
       speed: {first_token_ms: 100, prefill_tokens_per_s: 5000, decode_tokens_per_s: 100, slots: 8}
       placement: {weights_gb: 1, load_s: 10, regions: [$1], version: $2}
 YAML
-    timeout 120 "$portolan" placement apply --mesh "$data/mesh"
+    timeout 120 "$portolan" models placement apply --mesh "$data/mesh"
 }
 ask() { # region, whether as a stream, tokens
     curl -sS -m 60 "$(edge "$1" plain)/v1/chat/completions" -H "authorization: Bearer $(jq -r .key "$data/mesh/mesh.json")" -H content-type:application/json \
@@ -89,6 +89,6 @@ comes "$(wc -l <"$data/calls") calls, none failed" test -s "$data/calls"
 comes "the first server is gone" bash -c "! curl -s http://127.0.0.1:${ports[eu]}/health"
 
 comes "it is idle" shows '.models.smol.regions.us.calls == 0' regions
-curl -s "$(operate placement status --json | jq -r '.fleets.us.replicas[0].url')/completion" -d '{"prompt": "One", "n_predict": 1500, "ignore_eos": true}' >/dev/null &
+curl -s "$(operate models placement status --json | jq -r '.fleets.us.replicas[0].url')/completion" -d '{"prompt": "One", "n_predict": 1500, "ignore_eos": true}' >/dev/null &
 started=($! "${started[@]}")
 comes "a call behind the gateway's back shows by llama.cpp's metrics" shows '.models.smol.regions.us.calls == 1' regions

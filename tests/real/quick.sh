@@ -12,7 +12,7 @@ LLM_NAME=llm-open LLM_KEY='' "$PEERS/llm.sh" start
 LLM_NAME=llm-keyed LLM_PORT=18104 "$PEERS/llm.sh" start
 # shellcheck disable=SC2119 # The mesh has its defaults.
 start_mesh
-"$PORTOLAN" apply -f "$repository/tests/real/models.yaml" --mesh "$work/data"
+"$PORTOLAN" config apply -f "$repository/tests/real/models.yaml" --mesh "$work/data"
 
 for path in eu:smollm2-135m ap:smollm2-135m us:smollm2-relayed; do
     echo "-- ${path#*:} at ${path%:*}"

@@ -30,7 +30,7 @@ block tenants: >portolan.yaml
 start gateway "portolan serve"
 await_start gateway http_ok "http://127.0.0.1:$gateway_port/readyz"
 if is_served &>/dev/null; then die "a model without replicas was served"; fi
-run "portolan replica-tokens create"
+run "portolan models replica-tokens create"
 epoch=$(status .epoch)
 post register wrong "$announcement" | jq -e '.error.code == "invalid_api_key"' >/dev/null
 post register "$(cat token)" "$announcement" | jq -e '.error.code == "probe_failed"' >/dev/null
@@ -49,18 +49,18 @@ run "curl -fsS http://127.0.0.1:8080/v1/replicas/register" >/dev/null
 has_replicas 0 >/dev/null
 echo "PASS a server registers and deregisters with HTTP calls"
 
-start registrar "portolan register"
+start registrar "portolan models register"
 await grep -q '^registered' registrar.log
 is_served >/dev/null
 run "portolan status" | grep 'llama-1 .* q-2026-01 .* device=cpu .* threads=1' >/dev/null
 epoch=$(status .epoch)
-portolan apply -f portolan.yaml --mesh data --yes >/dev/null
-if portolan get --mesh data | grep llama-1 >/dev/null; then die "a registered replica was exported"; fi
+portolan config apply -f portolan.yaml --mesh data --yes >/dev/null
+if portolan config show --mesh data | grep llama-1 >/dev/null; then die "a registered replica was exported"; fi
 # Longer than the timeout and the delay of a removal.
 sleep 8
 status ".epoch == $epoch" >/dev/null
 is_served >/dev/null
-echo "PASS portolan register keeps it registered; heartbeats and apply make no epoch"
+echo "PASS portolan models register keeps it registered; heartbeats and apply make no epoch"
 
 began=$(now_ms)
 crash server
@@ -74,14 +74,14 @@ await is_served
 echo "PASS the restarted server is registered again"
 
 stop registrar
-[ "$exit_status" = 0 ] || die "portolan register exited with $exit_status after SIGTERM"
+[ "$exit_status" = 0 ] || die "portolan models register exited with $exit_status after SIGTERM"
 has_replicas 0 >/dev/null
 echo "PASS SIGTERM deregisters it at once"
 
-start registrar "portolan register"
+start registrar "portolan models register"
 await has_replicas 1
-run "portolan replica-tokens list" >/dev/null
+run "portolan models replica-tokens list" >/dev/null
 has_replicas 0 >/dev/null
 await_exit registrar
-[ "$exit_status" = 5 ] || die "portolan register exited with $exit_status after its token was revoked"
-echo "PASS revoking the token removes the replica and ends portolan register"
+[ "$exit_status" = 5 ] || die "portolan models register exited with $exit_status after its token was revoked"
+echo "PASS revoking the token removes the replica and ends portolan models register"

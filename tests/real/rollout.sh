@@ -22,7 +22,7 @@ documented() { # runs the page's command that starts with these words, and appen
     read -ra words < <(grep -m 1 "^portolan $1" "$page") || die "$page has no command \`portolan $1\`"
     portolan "${words[@]:1}" "${@:2}"
 }
-shows() { portolan rollout status "$1" --json | jq -e "$2"; }
+shows() { portolan routes rollout status "$1" --json | jq -e "$2"; }
 
 key=a-client-key-for-this-test-only
 # About 300 tokens, which the servers cache.
@@ -36,8 +36,8 @@ send() { # prints the status and the ID of a request of this user
 is_served_by() {
     local request
     read -r _ request < <(send ann | tee -a statuses)
-    await portolan receipts "$request"
-    portolan receipts "$request" --json | jq -e --arg model "$1" '.receipts[0].values.model == $model'
+    await portolan usage receipts "$request"
+    portolan usage receipts "$request" --json | jq -e --arg model "$1" '.receipts[0].values.model == $model'
 }
 start_load() {
     for ((user = 0; ; user++)); do
@@ -68,17 +68,17 @@ check "waiting for it ends with exit code 6" exits_with 6 '' documented "rollout
 documented "usage --rollout v2 "
 by_arm() { documented "usage --rollout v2 " --json | jq -e '[.rows[].values | [.arm, .model]] == [["baseline", "chat-v1"], ["canary", "chat-v1"]]'; }
 check "usage shows that the baseline served both arms" await by_arm
-check "unchanged files do not revive it" exits_with 0 "Nothing to change" portolan apply -f models.yaml --yes
+check "unchanged files do not revive it" exits_with 0 "Nothing to change" portolan config apply -f models.yaml --yes
 
 stop new
 start_llama new "$new_port" 2048
 # Both servers share the processor with everything else, so their times say little.
-portolan rollout start sound --baseline chat-v1 --canary chat-v2 --steps 25,50 --dwell 2s --min-calls 10 --max-harm 40 --ignore first_byte
-check "a sound canary is promoted by itself" exits_with 0 '' portolan rollout status sound --wait 90s
-check "unchanged files keep the promotion, and say so" exits_with 0 "rollout sound is promoted" portolan apply -f models.yaml --yes
+portolan routes rollout start sound --baseline chat-v1 --canary chat-v2 --steps 25,50 --dwell 2s --min-calls 10 --max-harm 40 --ignore first_byte
+check "a sound canary is promoted by itself" exits_with 0 '' portolan routes rollout status sound --wait 90s
+check "unchanged files keep the promotion, and say so" exits_with 0 "rollout sound is promoted" portolan config apply -f models.yaml --yes
 check "the canary serves everyone" is_served_by chat-v2
-check "removing the canary is refused with the fix" fails_with "portolan routes rollout abort sound" portolan delete model chat-v2 --yes
-portolan rollout rollback sound >/dev/null
+check "removing the canary is refused with the fix" fails_with "portolan routes rollout abort sound" portolan config delete model chat-v2 --yes
+portolan routes rollout rollback sound >/dev/null
 sleep 1
 is_served_by chat-v1 >/dev/null && late=0 || late=1
 figure "at the canary a second after a rollback" "$late" requests '<=' 0
@@ -89,14 +89,14 @@ check "a listed tenant gets the canary" await is_served_by chat-v2
 documented "rollout set v2b " >/dev/null
 check "setting the share pauses the steps" shows v2b '.phase == "paused" and .share == 10'
 documented "rollout resume v2b" >/dev/null
-check "promotion without evidence needs force" fails_with "--force" portolan rollout promote v2b
+check "promotion without evidence needs force" fails_with "--force" portolan routes rollout promote v2b
 documented "rollout promote v2b " >/dev/null
 documented "rollout abort v2b" >/dev/null
 check "a promoted rollout is aborted" shows v2b '.phase == "aborted" and .share == 0'
 
-portolan rollout start lost --baseline chat-v1 --canary chat-v2 --tenant acme >/dev/null
+portolan routes rollout start lost --baseline chat-v1 --canary chat-v2 --tenant acme >/dev/null
 crash new
-check "a canary whose server is killed is aborted" exits_with 6 '' portolan rollout status lost --wait 60s
+check "a canary whose server is killed is aborted" exits_with 6 '' portolan routes rollout status lost --wait 60s
 check "as unavailable" shows lost '.phase == "aborted" and (.note | test("unreachable"))'
 documented "rollout list"
 

@@ -53,7 +53,7 @@ CA=$(fact .ca) KEY=$(fact .key)
 export CA KEY
 edge() { fact ".nodes[] | select(.role == \"edge\" and .region == \"$1\") | .$2"; }
 operate() { "$portolan" "$@" --admin "$(fact '.admin | join(",")')" --credentials "$(fact .operator)"; }
-operate apply -f tests/real/models.yaml
+operate config apply -f tests/real/models.yaml
 
 run() { # label, groups, then variables
     local label=$1 groups=$2

@@ -88,7 +88,7 @@ for auth in 'token_file = "token"' 'kubernetes = { role = "portolan", token_file
 done
 
 sed 's|secret/portolan/p|secret/other|' config.yaml >outside.yaml
-check "a path outside the prefix is refused" exits_with 3 'is outside secret/portolan/' portolan apply -f outside.yaml --mesh data
+check "a path outside the prefix is refused" exits_with 3 'is outside secret/portolan/' portolan config apply -f outside.yaml --mesh data
 cp check.log outside.log
 
 vault kv delete secret/portolan/p >/dev/null

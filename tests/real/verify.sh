@@ -67,7 +67,7 @@ models:
     verify: {skip: [tools, streaming, output_cap]}
   - {name: wrong-tokenizer, tokenizer: cl100k_base, $embed}
 YAML
-portolan apply -f wrong.yaml --yes --mesh data >/dev/null
+portolan config apply -f wrong.yaml --yes --mesh data >/dev/null
 check "a wrong key fails authentication" verifies_with 6 wrong-key "$(named fail authentication)"
 check "too large a context fails" verifies_with 6 wrong-context "$(named fail context)"
 check "another model's tokenizer fails" verifies_with 6 wrong-tokenizer 'any(.checks[]; .check == "tokenizer" and .status == "fail")'

@@ -44,7 +44,19 @@ const MAX_SECRET_BYTES: usize = 4_096;
 const MAX_SIGNING_KEYS: usize = 4;
 
 /// A secret field of an integration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema, strum::VariantArray)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    utoipa::ToSchema,
+    strum::VariantArray,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum SecretField {
     WebhookUrl,

@@ -133,22 +133,16 @@ pub(crate) fn leases(options: &args::Leases) -> CliResult {
     with_admin(&options.report.reach, |admin| async move { leases::leases(&admin, options).await })
 }
 
-pub(crate) fn budgets(options: &args::Budgets) -> CliResult {
-    if let Some(args::BudgetsCommand::Correct(correct)) = &options.command {
-        return with_admin(
-            &correct.report.reach,
-            |admin| async move { budgets::correct(&admin, correct).await },
-        );
-    }
-    if let Some(args::BudgetsCommand::List(report)) = &options.command {
-        return with_admin(
-            &report.reach,
-            |admin| async move { budgets::list(&admin, None, report.json).await },
-        );
-    }
-    let only = options.budget.as_ref();
-    let report = &options.report;
+pub(crate) fn show_budgets(only: Option<&base::Name>, report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move { budgets::show(&admin, only, report.json).await })
+}
+
+pub(crate) fn list_budgets(report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move { budgets::list(&admin, None, report.json).await })
+}
+
+pub(crate) fn correct_budget(options: &args::CorrectArgs) -> CliResult {
+    with_admin(&options.report.reach, |admin| async move { budgets::correct(&admin, options).await })
 }
 
 pub(crate) fn usage(options: &args::Usage) -> CliResult {
@@ -162,12 +156,6 @@ pub(crate) fn receipts(options: &args::Receipts) -> CliResult {
 pub(crate) fn bills(command: &BillsCommand) -> CliResult {
     let BillsCommand::Check(options) = command;
     with_admin(&options.report.reach, |admin| async move { bills::check(&admin, options).await })
-}
-
-pub(crate) fn explain_refusal(request: RequestId, report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
-        refusal::explain(&admin.asking_every_node(), request, report.json).await
-    })
 }
 
 pub(crate) fn level(to: u16, report: &ReportArgs) -> CliResult {

@@ -163,7 +163,8 @@ fn read_from(name: &dyn Display, source: impl Read, max_bytes: u64) -> Result<St
         let message = format!("{name} is larger than {max_bytes} bytes");
         return Err(CliError::new(ExitReason::Invalid, message).hint("split it into smaller files"));
     }
-    runtime::decode_text(&bytes).map_err(|error| CliError::new(ExitReason::Invalid, format!("{name}:{error}")))
+    runtime::decode_text(&bytes)
+        .map_err(|error| CliError::new(ExitReason::Invalid, format!("{name}:{error}")))
 }
 
 fn unreadable(name: &dyn Display, error: &io::Error) -> CliError {

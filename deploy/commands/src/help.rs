@@ -1,6 +1,5 @@
 //! The command tree as users see it: grouped help, examples, shell completions and man pages.
 
-mod nouns;
 #[cfg(test)]
 mod reference;
 #[cfg(test)]
@@ -9,22 +8,23 @@ mod tests;
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::{ColorChoice, Command, FromArgMatches as _};
+use clap::{ColorChoice, Command, CommandFactory as _, FromArgMatches as _};
 use settings::escape_controls;
 
 use crate::args::CliArgs;
-use crate::args::objects::ObjectArgs;
+use crate::args::objects::VERBS;
 use crate::failure::{CliError, CliResult};
 use crate::files::{self, ReadAccess};
 use crate::out;
 
 /// The headings of the top-level help, and their commands in order.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Getting started", &["serve", "up", "console", "status", "doctor"]),
     ("Models and tools", &["providers", "models", "routes", "guardrails", "mcp", "cache"]),
     ("Tenants and access", &["tenants", "keys", "people", "budgets", "auth"]),
     ("Requests and spend", &["requests", "explain", "usage"]),
     ("Operation", &["config", "reload", "audit", "backup", "recover", "regions", "dns", "nodes"]),
+    ("Separate nodes", &["edge", "central", "probe"]),
     ("Shell", &["completions", "man", "help"]),
 ];
 
@@ -46,29 +46,13 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<CliArgs, clap::Error> {
         let escaped = arguments.iter().map(|one| escape_controls(&one.to_string_lossy()).into_owned());
         command.try_get_matches_from_mut(escaped).err().unwrap_or(error)
     })?;
-    let mut path = Vec::new();
-    let mut own = &matches;
-    while let Some((name, inner)) = own.subcommand() {
-        path.push(name);
-        own = inner;
-    }
-    let parsed = if let Some(object) = ObjectArgs::parse(&path, own) {
-        object.map(|object| CliArgs::for_object(object, color_choice(&arguments)))
-    } else if let Some(defined) = nouns::as_defined(&arguments, &path) {
-        CliArgs::from_arg_matches(&command.try_get_matches_from_mut(defined)?)
-    } else {
-        CliArgs::from_arg_matches(&matches)
-    };
-    parsed.map_err(|error| error.format(&mut command))
+    CliArgs::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
 /// Puts a space before each negated term of `requests list`, such as `-tenant:acme`, so that the parser does not
 /// take it for flags. A query ignores the space.
 fn protect_negated_terms(arguments: &[OsString]) -> Vec<OsString> {
-    let is_search = arguments
-        .iter()
-        .skip_while(|word| *word != "requests")
-        .any(|word| word == "search" || word == "list");
+    let is_search = arguments.iter().skip_while(|word| *word != "requests").any(|word| word == "list");
     let is_negated_term = |word: &&str| {
         let term = word.strip_prefix('-').filter(|rest| !rest.starts_with('-'));
         is_search && term.is_some_and(|term| term.contains(':') || term.starts_with("req_"))
@@ -83,7 +67,7 @@ fn protect_negated_terms(arguments: &[OsString]) -> Vec<OsString> {
 /// Rewrites a message of the admin API that starts with `FIELD:` or `FIELD=`, so that it names the flags of the command
 /// in `arguments`. `None` if that command has no argument for the field.
 pub(crate) fn name_flags(arguments: &[OsString], message: &str) -> Option<String> {
-    let mut root = nouns::arranged();
+    let mut root = CliArgs::command();
     let all_matches = root.try_get_matches_from_mut(protect_negated_terms(arguments)).ok()?;
     let mut command = &root;
     let mut matches = &all_matches;
@@ -132,7 +116,17 @@ fn color_choice(arguments: &[OsString]) -> ColorChoice {
 /// All commands with their examples.
 fn tree() -> Command {
     let pairs: Vec<_> = EXAMPLES.lines().step_by(2).zip(EXAMPLES.lines().skip(1).step_by(2)).collect();
-    nouns::arranged().mut_subcommands(|command| with_examples(command, "portolan", &pairs))
+    CliArgs::command()
+        .mut_subcommands(put_verbs_first)
+        .mut_subcommands(|command| with_examples(command, "portolan", &pairs))
+}
+
+fn put_verbs_first(noun: Command) -> Command {
+    noun.mut_subcommands(|child| {
+        let later = VERBS.len() + child.get_display_order();
+        let order = VERBS.iter().position(|verb| *verb == child.get_name()).unwrap_or(later);
+        child.display_order(order)
+    })
 }
 
 /// Gives a command and its subcommands their examples. A command's help also shows the first of its subcommands.

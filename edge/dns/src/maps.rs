@@ -175,7 +175,8 @@ impl GeoSources {
         let atlas = Arc::clone(&files.atlas);
         let file = files.round_trips.clone();
         let build = move || {
-            let text = runtime::decode_text(&file).map_err(|error| format!("{name}:{error}"))?;
+            let text = runtime::decode_text(&file)
+                .map_err(|error| vec![settings::SettingError::unplaced(format!("{name}:{error}"))])?;
             let model = RttModel::parse(&name, &text, &regions);
             model.map(|model| Arc::new(ProximityMap::new(&atlas, &model.with_home(home))))
         };

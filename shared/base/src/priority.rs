@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
     Hash,
     Serialize,
     Deserialize,
-    utoipa::ToSchema, strum::VariantArray)]
+    utoipa::ToSchema,
+    strum::VariantArray,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Priority {
     /// A user is waiting for the response.

@@ -17,7 +17,19 @@ use crate::{ResponseRepair, UpstreamApi, UpstreamStreamReader, anthropic, gemini
 const TYPICAL_EVENT_BYTES: usize = 384;
 
 /// An API that clients use.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, strum::VariantArray, strum::IntoStaticStr)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    strum::VariantArray,
+    strum::IntoStaticStr,
+)]
 #[strum(serialize_all = "snake_case", const_into_str)]
 pub enum ClientApi {
     /// OpenAI's API.

@@ -29,8 +29,7 @@ pub enum Detector {
 }
 
 /// A built-in detector.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::VariantArray, strum::IntoStaticStr)]
-#[strum(serialize_all = "snake_case", const_into_str)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Builtin {
     /// E-mail addresses.
     Email,
@@ -45,8 +44,7 @@ pub enum Builtin {
 }
 
 /// The action of a rule on a match. The order is the precedence among matches with the same start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
-#[strum(serialize_all = "snake_case", const_into_str)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
     /// Ends the text before the match.
     Block,
@@ -85,17 +83,27 @@ impl From<&GuardrailRule> for RuleSpec {
 
 impl Builtin {
     /// Every built-in detector.
-    pub const ALL: [Self; 5] = base::variants();
+    pub const ALL: [Self; 5] = [Self::Email, Self::Phone, Self::Card, Self::Iban, Self::Secret];
 
     /// The detector's name in lower case.
     pub const fn as_str(self) -> &'static str {
-        self.into_str()
+        match self {
+            Self::Email => "email",
+            Self::Phone => "phone",
+            Self::Card => "card",
+            Self::Iban => "iban",
+            Self::Secret => "secret",
+        }
     }
 }
 
 impl Action {
     /// The action's name in lower case.
     pub const fn as_str(self) -> &'static str {
-        self.into_str()
+        match self {
+            Self::Block => "block",
+            Self::Mask => "mask",
+            Self::Observe => "observe",
+        }
     }
 }

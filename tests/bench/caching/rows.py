@@ -232,7 +232,7 @@ def placement(bench: Bench) -> None:
         mesh.add_edge(REGION, placement_table)
         serving = {"placement": {"weights_gb": 40, "load_s": 1}}
         mesh.apply({"models": [{"name": name, "preset": "vllm", "serving": serving, **PRICED}]})
-        mesh.operate("placement", "auto", "on")
+        mesh.operate("models", "placement", "auto", "on")
         wait_for("a replica", lambda: mesh.query("regions")["models"][name]["regions"], poll_s=1)
         # One seed follows the other on the same model, which begins with one replica.
         for seed in range(1, bench.seeds + 1):

@@ -139,14 +139,14 @@ def restart(cluster: Cluster, node: Node) -> None:
     starts = Path(node.log).read_text().count("central node started")
     cluster.start(node)
     wait_for(f"{node.name} to start", lambda: Path(node.log).read_text().count("central node started") > starts)
-    wait_for("a leader", lambda: cluster.run("usage-store", "status").returncode == 0, poll_s=0.5)
+    wait_for("a leader", lambda: cluster.run("usage", "store", "status").returncode == 0, poll_s=0.5)
 
 
 def wait_until_in_use(cluster: Cluster) -> None:
     """Waits until ClickHouse answers the mesh's queries, and nothing fails."""
 
     def is_in_use() -> bool:
-        status = cluster.run("usage-store", "status").stdout
+        status = cluster.run("usage", "store", "status").stdout
         return "usage is in ClickHouse" in status and "problem" not in status
 
     wait_for("ClickHouse to be the store", is_in_use, 120, 1)

@@ -17,7 +17,7 @@ class Fleet(Cluster):
 
     def _start(self) -> None:
         super()._start()
-        self.operate("pki", "delegate", "--dir", str(self.data / "pki"))
+        self.operate("nodes", "pki", "delegate", "--dir", str(self.data / "pki"))
         for edge in self.edges():
             self.stop(edge, signal.SIGTERM)
             del self.nodes[edge.name]

@@ -42,7 +42,7 @@ def query_at(cluster: Cluster, node: Node, *arguments: str) -> Json:
 
 def leader(cluster: Cluster) -> Node:
     """Waits until central serves reads, and returns its leader."""
-    wait_for("a leader", lambda: cluster.run("epochs").returncode == 0, poll_s=0.5)
+    wait_for("a leader", lambda: cluster.run("config", "history").returncode == 0, poll_s=0.5)
     return cluster.nodes[cluster.query("status")["leader"]]
 
 

@@ -165,8 +165,8 @@ class Mesh(ABC):
         log = self.home / f"{name}.log"
         token = self.home / f"{region}.token"
         if not token.exists():
-            token.write_text(self.query("tokens", "create", "--region", region, "--ttl", "1d")["token"])
-        join = ["join", f"--token-file={token}", f"--name={name}", f"--out={disk}/credentials", "--wait=60s"]
+            token.write_text(self.query("nodes", "join-tokens", "create", "--region", region, "--ttl", "1d")["token"])
+        join = ["nodes", "join", f"--token-file={token}", f"--name={name}", f"--out={disk}/credentials", "--wait=60s"]
         with log.open("a") as out:
             seeds = (f"--central={address}" for address in self.central_addresses)
             subprocess.run([self.binary, *join, *seeds], stdout=out, stderr=out, check=True)
@@ -213,7 +213,7 @@ class Mesh(ABC):
         with tempfile.NamedTemporaryFile("w", suffix=".yaml", dir=self.home) as file:
             file.write(objects if isinstance(objects, str) else json.dumps(objects))
             file.flush()
-            self.operate("apply", "-f", file.name)
+            self.operate("config", "apply", "-f", file.name)
 
     def wait_for_configuration(self) -> None:
         """Waits until as many edges as run have the present epoch of the configuration."""
@@ -236,5 +236,5 @@ class Mesh(ABC):
 
     def receipts(self, *filters: str) -> list[Json]:
         """The receipts in the usage store."""
-        rows: list[Json] = self.query("receipts", "--limit", "1000000", *filters)["receipts"]
+        rows: list[Json] = self.query("usage", "receipts", "--limit", "1000000", *filters)["receipts"]
         return rows

@@ -211,7 +211,7 @@ class Portolan(Gateway):
             time.sleep(1)
         require(calls == self._served, f"{calls} receipts for {self._served} requests")
         require(not budget["soft"] and budget["spent"] == cost > 0, f"receipts of {cost} nano-dollars, but {budget}")
-        require(self.mesh.query("ledger", "check")["balanced"], "the ledger does not balance")
+        require(self.mesh.query("budgets", "ledger", "check")["balanced"], "the ledger does not balance")
         return f"{calls:,} receipts for as many requests; the budget was charged their cost; the ledger balances"
 
 

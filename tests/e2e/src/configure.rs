@@ -46,7 +46,7 @@ impl TenantConfig {
     pub fn try_apply(&self, mesh: &Mesh) -> Result<String, String> {
         let path = mesh.dir().join(format!("{}.yaml", self.name));
         std::fs::write(&path, &self.yaml).unwrap();
-        mesh.operate(&["apply", "-f", path.to_str().unwrap()])
+        mesh.operate(&["config", "apply", "-f", path.to_str().unwrap()])
     }
 
     /// Applies the story to a mesh, which must take it.

@@ -124,7 +124,7 @@ def check(mesh: Cluster) -> None:
         return {record["id"]: record for _partition, record in records}
 
     def pull() -> int:
-        lines = mesh.operate("export-receipts", "--cursor-file", f"{mesh.home}/cursor").splitlines()
+        lines = mesh.operate("usage", "export", "--cursor-file", f"{mesh.home}/cursor").splitlines()
         pulled.extend(json.loads(line) for line in lines)
         return len(pulled)
 
@@ -157,7 +157,7 @@ def check(mesh: Cluster) -> None:
     assert len({(partition, record["id"]) for partition, record in records}) == 120
     total = mesh.query("usage", "--since", "1d")["rows"][0]
     assert (total["calls"], total["cost"]) == (120, sum(record["receipt"]["cost"] for record in pulled))
-    assert not mesh.operate("export-receipts", "--tenant", "nobody")
+    assert not mesh.operate("usage", "export", "--tenant", "nobody")
     assert PASSWORD not in mesh.logs()
     consumer.close()
     print(f"ok: 120 receipts by cursor, and in {len(records)} records at librdkafka {confluent_kafka.libversion()[0]}")

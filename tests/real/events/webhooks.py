@@ -72,7 +72,7 @@ def received(kind: str) -> list[Any]:
 
 
 def status(mesh: Cluster) -> dict[str, Any]:
-    return dict(mesh.query("webhooks", "list")["webhooks"][0])
+    return dict(mesh.query("config", "webhooks", "list")["webhooks"][0])
 
 
 def check(mesh: Cluster, url: str) -> None:
@@ -84,22 +84,22 @@ def check(mesh: Cluster, url: str) -> None:
         f"events = {json.dumps(TYPES)}\n"
         f'[[webhooks]]\nname = "chat"\nurl_file = "{mesh.home}/url"\nformat = "slack"\nevents = ["latch.set"]',
     )
-    mesh.operate("webhooks", "test", "signed")
+    mesh.operate("config", "webhooks", "test", "signed")
     mesh.apply(OBJECTS.replace("URL", url))
 
     wait_for("the key is suspended", lambda: chat(mesh, "hosted") and received("key.suspended"))
-    mesh.operate("rollout", "start", "next", "--baseline", "hosted", "--canary", "hosted-next")
-    mesh.operate("rollout", "abort", "next")
+    mesh.operate("routes", "rollout", "start", "next", "--baseline", "hosted", "--canary", "hosted-next")
+    mesh.operate("routes", "rollout", "abort", "next")
     wait_for("the abort", lambda: received("rollout.aborted"))
     assert [chat(mesh) for _ in range(4)] == [200] * 4
     wait_for("the threshold", lambda: received("budget.threshold"))
     assert [(data["percent"], data["spent"]) for data in received("budget.threshold")] == [(80, 4)], events
 
     is_down.set()
-    mesh.operate("latch", "eu", "--model", "demo-small")
+    mesh.operate("regions", "cordon", "eu", "--model", "demo-small")
     wait_for("the failure shows", lambda: "503" in (status(mesh)["failure"] or ""))
     wait_for("the other webhook is not delayed", lambda: messages)
-    assert mesh.run("webhooks", "test", "signed").returncode == 6
+    assert mesh.run("config", "webhooks", "test", "signed").returncode == 6
     edge = mesh.edges()[-1]
     mesh.stop(edge)
     wait_for("the lost region is queued", lambda: status(mesh)["pending"] == 2)
@@ -114,13 +114,13 @@ def check(mesh: Cluster, url: str) -> None:
     assert types == [*expected, "region.recovered"], events
     assert len(messages) == 1 and "demo-small at eu" in messages[0], messages
     assert not any(secret in mesh.logs() for secret in [*SECRETS, "private-path"])
-    print(mesh.operate("webhooks", "list"))
+    print(mesh.operate("config", "webhooks", "list"))
 
 
 def check_rolling_and_per_user_budgets(mesh: Cluster) -> None:
     """Each has its event once, although the leader changes."""
     mesh.apply(BUDGETS)
-    mesh.operate("return", "eu", "--model", "demo-small")
+    mesh.operate("regions", "resume", "eu", "--model", "demo-small")
     before = len(events)
     for _ in range(4):
         wait_for("a response", lambda: chat(mesh, x_portolan_user="ann") == 200)

@@ -114,7 +114,7 @@ export class Gateway {
   /** @param {object} config */
   apply(config) {
     writeFileSync("change.yaml", JSON.stringify(config));
-    return succeeds(this.run("apply -f change.yaml --mesh data --yes"));
+    return succeeds(this.run("config apply -f change.yaml --mesh data --yes"));
   }
 
   /** @param {string} [options] */

@@ -1,4 +1,4 @@
-// Signs in to the console and with `portolan login`, in Chromium, at two real providers with their default token settings.
+// Signs in to the console and with `portolan auth login`, in Chromium, at two real providers with their default token settings.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { launchBrowser } from "../../console/browser.mjs";
@@ -32,7 +32,7 @@ async function atConsole(user = "ann") {
   return result;
 }
 
-/** Returns the output of `portolan login`. */
+/** Returns the output of `portolan auth login`. */
 async function atCommand(options = "") {
   const [login, page] = [gateway.login(options), await browser.newPage()];
   const link = () => login.output.match(/^Open (\S+) /m)?.[1];
@@ -52,14 +52,14 @@ await check("oidc-provider: the console, by an email address", async () => asser
 await check("a user without a role is named", async () => assert.match(await atConsole("bob"), /bob@example.com \(user:corp:bob\) has no role/));
 await check("oidc-provider: login without the device flow", async () => assert.match(await atCommand(), /on this machine.*ann@example.com.*admin of/s));
 await check("a change is audited under the readable name", async () => {
-  await succeeds(gateway.run("admin-tokens create dashboards --role viewer"));
+  await succeeds(gateway.run("auth tokens create dashboards --role viewer"));
   assert.match(await succeeds(gateway.run("audit list --actor ann@example.com --category change")), /ann@example.com \(user:corp:ann\)/);
 });
 await check("logout ends a copy of the session", async () => {
   const PORTOLAN_TOKEN = readFileSync(".config/portolan/contexts.toml", "utf8").match(/access_token = "(.*)"/)[1];
-  const whoami = () => new Gateway({ env: { PORTOLAN_TOKEN } }).run("whoami --admin 127.0.0.1:7500 --ca data/pki/ca.pem");
+  const whoami = () => new Gateway({ env: { PORTOLAN_TOKEN } }).run("auth status --admin 127.0.0.1:7500 --ca data/pki/ca.pem");
   await succeeds(whoami());
-  await succeeds(gateway.run("logout"));
+  await succeeds(gateway.run("auth", "logout"));
   assert.match(await whoami().done, /not valid/);
 });
 await check("the stored secret does not follow the issuer to another URL", () =>

@@ -108,7 +108,7 @@ await check("doctor", async () => assert.match(await commands.run("doctor --mesh
 await call("v1/files", KEY);
 const params = { protocolVersion: "2025-11-25", capabilities: {}, clientInfo: { name: "test", version: "1" } };
 await call("mcp/tools", signToken({ iss: issuers[0].url, aud: "llm" }), { jsonrpc: "2.0", id: 1, method: "initialize", params });
-const { secret } = JSON.parse(await succeeds(commands.run("admin-tokens create test --role admin --json --mesh data")));
+const { secret } = JSON.parse(await succeeds(commands.run("auth tokens create test --role admin --json --mesh data")));
 await start([...prefix, "curl", "--oauth2-bearer", secret, "--json", '{"url": "https://listing.test"}', `${CONSOLE}v1/server-models`]).done;
 for (const words of [
   "latch provider:vault --model vault --mesh data",

@@ -197,7 +197,7 @@ class WalkThrough:
         answered = [call for call in self.traffic.calls if not call.error]
         eventually("the last receipt arrives", lambda: machine.query(f"receipts {answered[-1].request_id}")["receipts"])
         billed: dict[str, int] = {}
-        for receipt in machine.query("receipts --limit 1000000")["receipts"]:
+        for receipt in machine.query("usage receipts --limit 1000000")["receipts"]:
             billed[receipt["request"]] = billed.get(receipt["request"], 0) + receipt["cost"]
         work = self.internet.provider.work
         due = [

@@ -79,7 +79,7 @@ class Probe:
             for number in range(SPARE_MODELS)
         ]
         # The table shows conversions alone. A budget also refuses the tools whose cost it cannot bound.
-        gateway.operate("delete", "budget", "monthly")
+        gateway.operate("config", "delete", "budget", "monthly")
         gateway.publish({"models": models})
         self.failures = dict.fromkeys(MODELS, 0)
         self.plain = {

@@ -106,7 +106,7 @@ def kill(pids: list[int]) -> None:
 
 def ready(mesh: Fleet, region: str) -> list[str]:
     """The model of each ready replica."""
-    fleet = mesh.query("placement", "status")["fleets"][region]
+    fleet = mesh.query("models", "placement", "status")["fleets"][region]
     return [replica["model"] for replica in fleet["replicas"] if replica["stage"] == "ready"]
 
 
@@ -169,8 +169,8 @@ def main(mesh: Fleet, cluster: Path | None) -> None:
         nodes = f'nodes = [{{ name = "here", gpus = {GPUS_PER_REGION}, gpu_gb = 1 }}]'
         mesh.add_edge(region, f"[placement]\n{nodes}\nfirst_port = {port}\n{driver}")
     mesh.publish({"models": [placed(model) for model in MODELS]})
-    mesh.operate("placement", "auto", "on")
-    wait_for("both drivers", lambda: len(mesh.query("placement", "status")["fleets"]) == len(FIRST_PORTS))
+    mesh.operate("models", "placement", "auto", "on")
+    wait_for("both drivers", lambda: len(mesh.query("models", "placement", "status")["fleets"]) == len(FIRST_PORTS))
     shift_demand(mesh)
     kill_server(mesh)
     lose_region(mesh)

@@ -67,7 +67,7 @@ fn exit_codes_tell_scripts_what_went_wrong() {
     assert_eq!(portolan(&["frobnicate"], None).0, Some(2));
 
     let pki = dir.path().join("pki");
-    let issue = ["pki", "issue", "--role", "operator", "--region", "eu", "--node", "me", "--out"];
+    let issue = ["nodes", "pki", "issue", "--role", "operator", "--region", "eu", "--node", "me", "--out"];
     let operator = dir.path().join("me");
     let in_pki = |arguments: &[&str], last: &Path| {
         let arguments: Vec<&str> = arguments.iter().copied().chain([last.to_str().unwrap()]).collect();
@@ -77,11 +77,11 @@ fn exit_codes_tell_scripts_what_went_wrong() {
     let (code, stderr) = in_pki(&issue, &operator);
     assert_eq!(code, Some(1), "{stderr}");
     assert!(stderr.contains("portolan nodes pki init"), "{stderr}");
-    assert_eq!(in_pki(&["pki", "init", "--mesh"], Path::new("demo")).0, Some(0));
+    assert_eq!(in_pki(&["nodes", "pki", "init", "--mesh"], Path::new("demo")).0, Some(0));
     assert_eq!(in_pki(&issue, &operator).0, Some(0));
 
     let edge = dir.path().join("edge");
-    let issue = ["pki", "issue", "--role", "edge", "--region", "eu", "--node", "e", "--out"];
+    let issue = ["nodes", "pki", "issue", "--role", "edge", "--region", "eu", "--node", "e", "--out"];
     assert_eq!(in_pki(&issue, &edge).0, Some(0));
     let (code, stderr) = portolan(&["status", "--admin", "127.0.0.1:1", "--credentials"], Some(&edge));
     assert_eq!(code, Some(5), "{stderr}");

@@ -64,16 +64,16 @@ fn a_gateway_follows_its_file_explains_requests_and_survives_signals() {
             },
         );
 
-    let routed = site.json("route explain m --key first --json --mesh data");
+    let routed = site.json("routes test m --key first --json --mesh data");
     assert_eq!(
         (&routed["model"], &routed["key"], &routed["error"]),
         (&json!("m"), &json!("first"), &Value::Null)
     );
-    assert!(stderr(&site.run("route explain m --mesh data")).contains("several keys"));
+    assert!(stderr(&site.run("routes test m --mesh data")).contains("several keys"));
 
     // A reload removes what the file dropped, and keeps what `apply` made.
     site.write("more.yaml", &format!("keys: [{{name: applied, tenant: t, app: a, secret: {APPLIED_KEY}}}]"));
-    assert!(site.run("apply -f more.yaml --mesh data").status.success());
+    assert!(site.run("config apply -f more.yaml --mesh data").status.success());
     site.configure(&[("renamed", KEY)]);
     gateway.signal("HUP");
     until(|| http(&gateway.url, "GET /v1/models", SECOND_KEY, "").0 == 401);
@@ -114,7 +114,7 @@ fn a_gateway_follows_its_file_explains_requests_and_survives_signals() {
     assert!(gateway.process.wait().unwrap().success());
     assert!(!site.path("data/mesh.json").exists());
     let _gateway = site.serve("");
-    assert_eq!(site.json(&format!("explain-refusal {refused} --json --mesh data"))["key"], "applied");
+    assert_eq!(site.json(&format!("explain {refused} --json --mesh data"))["key"], "applied");
     assert_eq!(site.spent(), 3 * CALL_COST);
 }
 
@@ -136,9 +136,12 @@ fn a_gateway_grows_into_a_mesh_with_its_keys_and_its_spending() {
     let seed = stored();
     let join = |role: &str, region: &str, settings: String| {
         let name = format!("{role}-{region}");
-        let token = site.run(&format!("tokens create --role {role} --region {region} --mesh data"));
+        let token =
+            site.run(&format!("nodes join-tokens create --role {role} --region {region} --mesh data"));
         site.write("token", &String::from_utf8(token.stdout).unwrap());
-        site.json(&format!("join --token-file token --central {seed} --name {name} --out {name} --json"));
+        site.json(&format!(
+            "nodes join --token-file token --central {seed} --name {name} --out {name} --json"
+        ));
         let at = UdpSocket::bind("127.0.0.3:0").unwrap().local_addr().unwrap();
         let mesh = format!("mesh = {{listen = \"{at}\", credentials = \"{name}\"}}");
         site.write(&format!("{name}.toml"), &format!("data = \"{name}-data\"\n{mesh}\n{settings}"));
@@ -149,8 +152,9 @@ fn a_gateway_grows_into_a_mesh_with_its_keys_and_its_spending() {
         let settings =
             format!("id = {id}\nseal_keys = \"data/seal.keys\"\nadmin = {{listen = \"127.0.0.1:0\"}}");
         let (member, at) = join("central", region, settings);
-        let add =
-            format!("members add --id {id} --name central-{region} --region {region} --mesh-address {at}");
+        let add = format!(
+            "nodes members add --id {id} --name central-{region} --region {region} --mesh-address {at}"
+        );
         until(|| site.run(&format!("{add} --mesh data")).status.success());
         member
     });
@@ -166,7 +170,7 @@ fn a_gateway_grows_into_a_mesh_with_its_keys_and_its_spending() {
     let gateway = site.serve("");
     assert_eq!(chat(&gateway.url, KEY, "hi").0, 200);
     until(|| site.spent() == 5 * CALL_COST);
-    assert_eq!(site.json("ledger check --json --mesh data")["balanced"], true);
+    assert_eq!(site.json("budgets ledger check --json --mesh data")["balanced"], true);
     until(|| {
         let status = site.json("status --json --mesh data");
         let rows = |name: &str| status[name].as_array().unwrap().iter();
@@ -183,17 +187,21 @@ fn a_key_that_was_deleted_from_the_file_does_not_outlive_a_restore_into_a_new_di
     site.configure(&[("first", KEY), ("second", SECOND_KEY)]);
     let gateway = site.serve("--region eu");
     site.write("more.yaml", &format!("keys: [{{name: applied, tenant: t, app: a, secret: {APPLIED_KEY}}}]"));
-    assert!(site.run("apply -f more.yaml --mesh data").status.success());
+    assert!(site.run("config apply -f more.yaml --mesh data").status.success());
     assert!(stderr(&site.run("backup more.yaml --mesh data")).contains("exists and is not a backup"));
     assert_eq!(site.json("backup saved --json --mesh data")["keys"], 3);
-    assert!(stderr(&site.run("restore saved --data data")).contains("is running"));
+    assert!(stderr(&site.run("backup restore saved --data data")).contains("is running"));
     drop(gateway);
     fs::rename(site.path("data"), site.path("lost")).unwrap();
-    assert_eq!(site.run("restore saved --data data").status.code(), Some(3), "without the sealing key");
+    assert_eq!(
+        site.run("backup restore saved --data data").status.code(),
+        Some(3),
+        "without the sealing key"
+    );
 
     fs::create_dir(site.path("data")).unwrap();
     fs::copy(site.path("lost/seal.keys"), site.path("data/seal.keys")).unwrap();
-    let restored = site.run("restore saved --data data --json");
+    let restored = site.run("backup restore saved --data data --json");
     assert!(serde_json::from_slice::<Value>(&restored.stdout).unwrap().is_object());
     assert!(
         restored.status.success() && stderr(&restored).contains("so apply your role bindings"),
@@ -214,7 +222,9 @@ fn a_restore_makes_no_later_certificate_an_admin_and_revokes_those_that_it_is_to
         assert!(output.status.success(), "{line}: {output:?}");
     };
     let issue = |name: &str| {
-        succeeds(&format!("pki issue --dir data/pki --role operator --region eu --node {name} --out {name}"));
+        succeeds(&format!(
+            "nodes pki issue --dir data/pki --role operator --region eu --node {name} --out {name}"
+        ));
     };
     let run_as = |name: &str, command: &str| {
         let admin = site.info()["admin"][0].as_str().unwrap().to_owned();
@@ -223,27 +233,27 @@ fn a_restore_makes_no_later_certificate_an_admin_and_revokes_those_that_it_is_to
     let gateway = site.serve("--region eu");
     succeeds("backup saved --mesh data");
     site.write("binding.yaml", "role_bindings: [{name: viewers, role: viewer, certificates: [ann]}]");
-    succeeds("apply -f binding.yaml --mesh data");
+    succeeds("config apply -f binding.yaml --mesh data");
     for name in ["ann", "kept", "stolen"] {
         issue(name);
     }
     drop(gateway);
     for bad in ["stolen", "user/stolen", "central/serve-central"] {
-        let output = site.run(&format!("restore saved --data data --yes --revoke {bad}"));
+        let output = site.run(&format!("backup restore saved --data data --yes --revoke {bad}"));
         assert_eq!(output.status.code(), Some(2), "{output:?}");
     }
-    succeeds("restore saved --data data --yes --keep-admin kept --revoke operator/stolen");
+    succeeds("backup restore saved --data data --yes --keep-admin kept --revoke operator/stolen");
     issue("later");
 
     let _gateway = site.serve("");
-    for command in ["status", "apply -f binding.yaml"] {
+    for command in ["status", "config apply -f binding.yaml"] {
         assert!(stderr(&run_as("ann", command)).contains("has no role binding"), "{command}");
     }
     assert!(stderr(&run_as("stolen", "status")).contains("revoked"));
     assert!(stderr(&run_as("later", "status")).contains("has no role binding"));
-    assert!(run_as("kept", "apply -f binding.yaml").status.success());
+    assert!(run_as("kept", "config apply -f binding.yaml").status.success());
     assert!(run_as("ann", "status").status.success());
-    assert!(stderr(&run_as("ann", "apply -f binding.yaml")).contains("lacks the permission"));
+    assert!(stderr(&run_as("ann", "config apply -f binding.yaml")).contains("lacks the permission"));
 }
 
 #[test]
@@ -266,16 +276,16 @@ fn role_bindings_never_keep_a_gateway_from_starting() {
     let site = Site::new();
     let binding =
         |name: &str| format!("role_bindings: [{{name: {name}, role: viewer, certificates: [{name}]}}]");
-    let bindings = || site.json("get role_bindings --json --mesh data")["role_bindings"].clone();
+    let bindings = || site.json("config show role_bindings --json --mesh data")["role_bindings"].clone();
     site.write("config.yaml", &format!("tenants: [{{name: t}}, {{name: u}}]\n{}", binding("filed")));
     let gateway = site.serve("");
     site.write("more.yaml", &binding("applied"));
-    assert!(site.run("apply -f more.yaml --mesh data").status.success());
+    assert!(site.run("config apply -f more.yaml --mesh data").status.success());
     let both = bindings();
     assert_eq!(both.as_array().unwrap().len(), 2);
     site.write("config.yaml", &format!("tenants: [{{name: t}}]\n{}", binding("filed")));
     gateway.signal("HUP");
-    until(|| site.json("get tenants --json --mesh data")["tenants"].as_array().unwrap().len() == 1);
+    until(|| site.json("config show tenants --json --mesh data")["tenants"].as_array().unwrap().len() == 1);
     assert_eq!(bindings(), both);
     drop(gateway);
 
@@ -290,9 +300,9 @@ fn plan_warns_of_what_a_reload_removes() {
     site.write("config.yaml", "tenants: [{name: kept}, {name: old}]");
     let gateway = site.serve("");
     site.write("more.yaml", "tenants: [{name: applied}]");
-    site.json("apply -f more.yaml --json --mesh data");
+    site.json("config apply -f more.yaml --json --mesh data");
     let warning = |flags: &str| {
-        let planned = site.run(&format!("plan -f config.yaml {flags}"));
+        let planned = site.run(&format!("config plan -f config.yaml {flags}"));
         assert!(planned.status.success(), "{planned:?}");
         stderr(&planned)
     };
@@ -307,12 +317,12 @@ fn plan_warns_of_what_a_reload_removes() {
             "- tenant old: its files, batches, stored responses and logs are erased unless it returns within 7 days"
         ]
     );
-    assert!(!site.json("plan -f config.yaml --json --mesh data").to_string().contains("tenant old"));
+    assert!(!site.json("config plan -f config.yaml --json --mesh data").to_string().contains("tenant old"));
     let admin = site.info()["admin"][0].as_str().unwrap().to_owned();
     let remote = warning(&format!("--admin {admin} --credentials data/credentials/operator"));
     assert!(remote.contains("needs --mesh"), "{remote}");
 
-    let exists = |name: &str| site.run(&format!("get tenant {name} --mesh data")).status.success();
+    let exists = |name: &str| site.run(&format!("config show tenant {name} --mesh data")).status.success();
     assert!(exists("old"));
     gateway.signal("HUP");
     until(|| exists("new"));
@@ -364,17 +374,17 @@ fn doctor_finds_a_taken_port_and_missing_credentials_in_a_node_file() {
 #[test]
 fn the_starter_file_serves_as_it_is_and_is_never_overwritten() {
     let site = Site::new();
-    let key = site.json("init config.yaml --json")["key"].as_str().unwrap().to_owned();
+    let key = site.json("config init config.yaml --json")["key"].as_str().unwrap().to_owned();
     let written = fs::read_to_string(site.path("config.yaml")).unwrap();
     assert!(!written.contains(&key));
-    assert!(stderr(&site.run("init config.yaml")).contains("already exists"));
+    assert!(stderr(&site.run("config init config.yaml")).contains("already exists"));
     assert_eq!(fs::read_to_string(site.path("config.yaml")).unwrap(), written);
     let gateway = site.serve("");
     assert_eq!(http(&gateway.url, "GET /v1/models", &key, "").0, 200);
     for (variable, provider) in [("OPENAI_API_KEY", "openai"), ("ANTHROPIC_API_KEY", "anthropic")] {
         let run = |line: String| site.command(&line).env(variable, "a-provider-key").output().unwrap();
-        assert!(run(format!("init {provider}.yaml")).status.success());
-        let planned = run(format!("plan -f {provider}.yaml --mesh data"));
+        assert!(run(format!("config init {provider}.yaml")).status.success());
+        let planned = run(format!("config plan -f {provider}.yaml --mesh data"));
         let adds_model = String::from_utf8_lossy(&planned.stdout).contains(&format!("+ model {provider}/*"));
         assert!(planned.status.success() && adds_model, "{planned:?}");
     }
@@ -461,7 +471,7 @@ impl Site {
     }
 
     fn key_names(&self) -> Vec<String> {
-        let keys = self.json("get keys --json --mesh data");
+        let keys = self.json("config show keys --json --mesh data");
         keys["keys"].as_array().unwrap().iter().map(|key| key["name"].as_str().unwrap().to_owned()).collect()
     }
 

@@ -69,26 +69,27 @@ fn objects_are_edited_through_a_context(home: &Path, data: &Path) {
         assert!(output.status.success(), "{line}: {output:?}");
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     };
-    assert!(command("context add local --mesh").arg(data).output().unwrap().status.success());
+    assert!(command("auth context add local --mesh").arg(data).output().unwrap().status.success());
 
-    let mut expected = json("get key demo");
+    let mut expected = json("config show key demo");
     let limits =
         ["concurrency", "streams", "requests_per_s", "requests_per_min", "tokens_per_min", "tokens_per_day"];
-    let edits = limits.map(|limit| command(&format!("set key demo limits.{limit}=900000")).spawn().unwrap());
+    let edits =
+        limits.map(|limit| command(&format!("config edit key demo limits.{limit}=900000")).spawn().unwrap());
     for (limit, edit) in limits.into_iter().zip(edits) {
         let output = edit.wait_with_output().unwrap();
         assert!(output.status.success(), "{output:?}");
         expected["keys"][0]["limits"][limit] = 900_000.into();
     }
-    assert_eq!(json("get key demo"), expected, "no concurrent change is lost, and the hash stays");
+    assert_eq!(json("config show key demo"), expected, "no concurrent change is lost, and the hash stays");
 
-    let refused = command("delete app demo/playground").output().unwrap();
+    let refused = command("config delete app demo/playground").output().unwrap();
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(refused.status.code() == Some(3) && said.contains("is used by key demo"), "{said}");
-    assert_eq!(json("delete route demo --dry-run")["changed"], false);
-    assert_eq!(json("delete route demo --note a\u{1b}[2J\n99")["changed"], true);
-    assert_eq!(command("get route demo").output().unwrap().status.code(), Some(5));
-    let epochs = String::from_utf8(command("epochs").output().unwrap().stdout).unwrap();
+    assert_eq!(json("config delete route demo --dry-run")["changed"], false);
+    assert_eq!(json("config delete route demo --note a\u{1b}[2J\n99")["changed"], true);
+    assert_eq!(command("config show route demo").output().unwrap().status.code(), Some(5));
+    let epochs = String::from_utf8(command("config history").output().unwrap().stdout).unwrap();
     assert!(epochs.contains(r"a\u001b[2J\n99") && !epochs.contains('\u{1b}'), "{epochs}");
 }
 
@@ -212,7 +213,7 @@ fn nodes_inherit_the_proxy_and_the_cloud_identity_of_the_environment() {
          models: [{{name: m, provider: p, context: 8192, output_cap: 64, price: {{input: 1, output: 2}}}}]\n"
     );
     std::fs::write(&file, config).unwrap();
-    let applied = portolan(&["apply", "-f", file.to_str().unwrap(), "--mesh"], &data);
+    let applied = portolan(&["config", "apply", "-f", file.to_str().unwrap(), "--mesh"], &data);
     assert!(applied.status.success(), "{applied:?}");
     for (region, path) in [("eu", r#""served_by":"direct"#), ("us", r#""served_by":"relay:"#)] {
         let answer = until(|| Some(up.call(region, "m")).filter(|answer| answer.contains(path)));

@@ -16,6 +16,12 @@ use super::ReportArgs;
 pub(crate) struct BackupArgs {
     #[command(subcommand)]
     pub(crate) command: Option<BackupCommand>,
+    #[command(flatten)]
+    pub(crate) create: CreateArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
     /// File to write; an existing one is replaced only by a complete, verified backup
     #[arg(required = true)]
     pub(crate) file: Option<PathBuf>,
@@ -28,6 +34,8 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
+    /// Write central's state and receipts to one verified file, while the mesh keeps serving
+    Create(CreateArgs),
     /// Check that a backup is complete and unaltered, and show its contents (works offline)
     #[command(after_help = "Examples:\n  portolan backup verify portolan.backup --seal-keys seal.keys")]
     Verify {
@@ -40,6 +48,8 @@ pub(crate) enum BackupCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Restore a backup into a stopped central node, which becomes the only member
+    Restore(RestoreArgs),
 }
 
 #[derive(Debug, Args)]

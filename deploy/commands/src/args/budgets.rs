@@ -5,27 +5,6 @@ use clap::{Args, Subcommand};
 
 use super::{ConfirmArgs, ReportArgs};
 
-/// Options of `portolan budgets`.
-#[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Budgets {
-    #[command(subcommand)]
-    pub(crate) command: Option<BudgetsCommand>,
-    /// Show only this budget
-    #[arg(long)]
-    pub(crate) budget: Option<Name>,
-    #[command(flatten)]
-    pub(crate) report: ReportArgs,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum BudgetsCommand {
-    /// List budgets with their spend and remainder
-    List(ReportArgs),
-    /// Manually charge or credit a budget, for example after checking a provider's bill
-    Correct(CorrectArgs),
-}
-
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).args(["charge", "credit"]))]
 pub(crate) struct CorrectArgs {

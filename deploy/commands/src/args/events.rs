@@ -7,22 +7,6 @@ use clap::{Args, Subcommand};
 
 use super::ReportArgs;
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum EventsCommand {
-    /// Print receipts as JSON lines in the order of their arrival, resuming from a saved cursor
-    ExportReceipts(ExportReceiptsArgs),
-    /// Show or set the currency in which spend is displayed
-    Currency {
-        #[command(subcommand)]
-        command: CurrencyCommand,
-    },
-    /// List and test webhooks
-    Webhooks {
-        #[command(subcommand)]
-        command: WebhooksCommand,
-    },
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct ExportReceiptsArgs {
     /// Continue at the cursor in this file, and update it after each page; created if missing

@@ -1,27 +1,16 @@
-//! Options of `portolan guardrails`, besides its common verbs.
+//! Options of `portolan guardrails test`.
 
 use base::Name;
-use clap::{Args, Subcommand};
+use clap::Args;
 
 use super::ReportArgs;
 
 #[derive(Debug, Args)]
-pub(crate) struct GuardrailsArgs {
-    #[command(subcommand)]
-    pub(crate) command: Option<GuardrailsCommand>,
+pub(crate) struct TestArgs {
+    /// Name of the guardrail
+    pub(crate) name: Name,
+    /// The text, or - for standard input
+    pub(crate) text: String,
     #[command(flatten)]
     pub(crate) report: ReportArgs,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum GuardrailsCommand {
-    /// Show what a guardrail's rules do with a text, without calling a model
-    Test {
-        /// Name of the guardrail
-        name: Name,
-        /// The text, or - for standard input
-        text: String,
-        #[command(flatten)]
-        report: ReportArgs,
-    },
 }

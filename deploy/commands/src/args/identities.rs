@@ -100,7 +100,7 @@ pub(crate) enum NodesCommand {
     Replace(super::removal::ReplaceArgs),
     /// Remove a stopped edge from `portolan status`, revoke its certificate and free its name
     #[command(after_help = "Examples:\n  portolan nodes delete edge-eu-2")]
-    Remove {
+    Delete {
         /// Name of the edge
         name: Name,
         /// Do not ask for confirmation

@@ -52,7 +52,7 @@ pub(crate) struct CreateKeyArgs {
     #[arg(long, value_name = "TEXT")]
     pub(crate) display_name: Option<String>,
     /// Tenant that the key belongs to [default: the only one, `default` or `main`]
-    #[arg(long, alias = "team")]
+    #[arg(long)]
     pub(crate) tenant: Option<String>,
     /// App of that tenant [default: the only one, or `default`]
     #[arg(long)]
@@ -127,7 +127,7 @@ pub(crate) struct IssueSecretArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ListKeysArgs {
     /// Only the keys of this tenant
-    #[arg(long, alias = "team")]
+    #[arg(long)]
     pub(crate) tenant: Option<TenantName>,
     /// Only the keys of apps of this name
     #[arg(long)]

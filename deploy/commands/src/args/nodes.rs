@@ -3,46 +3,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use base::{ModelName, RegionName, Role};
-use clap::{Args, Subcommand};
+use base::{ModelName, RegionName};
+use clap::Args;
 use settings::HostPort;
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Config {
-    /// Validate configuration files against the gateway, and preview their changes
-    Plan {
-        #[command(flatten)]
-        files: super::FileArgs,
-        /// Exit with 6 if applying the files would change anything
-        #[arg(long)]
-        exit_code: bool,
-        #[command(flatten)]
-        report: super::ReportArgs,
-    },
-    /// Print the configuration for version control: without defaults, minted keys and secrets
-    Export {
-        /// Write `owner: files`, so that the file takes over the objects of commands and the console
-        #[arg(long)]
-        take_over: bool,
-        #[command(flatten)]
-        report: super::ReportArgs,
-    },
-    /// Validate a node's configuration file and the files that it references, and report all errors
-    Check {
-        /// Role of the node: edge or central
-        role: Role,
-        /// Configuration file
-        file: PathBuf,
-    },
-    /// Validate a tokenizer.json file and print the reference to use in a model's `tokenizer` field
-    Tokenizer {
-        /// Tokenizer file, named NAME.json
-        file: PathBuf,
-        /// Also count the tokens in this text file
-        #[arg(long, value_name = "TEXT")]
-        count: Option<PathBuf>,
-    },
-}
 
 #[derive(Debug, Args)]
 pub(crate) struct Node {

@@ -1,13 +1,14 @@
-//! The verbs that every kind of object has, and their options. [`NOUNS`] declares what differs between the kinds.
+//! The verbs that every kind of object has, and their options. [`nouns`] declares what differs between the kinds.
 
-mod nouns;
+pub(crate) mod nouns;
+
+use std::marker::PhantomData;
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
+use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches, Subcommand};
 use wire::catalog::ObjectKind;
 
 use super::{ConfirmArgs, EditArgs, ReportArgs};
-pub(crate) use nouns::NOUNS;
 
 pub(crate) const VERBS: [&str; 5] = ["list", "show", "create", "edit", "delete"];
 
@@ -18,7 +19,6 @@ pub(crate) struct Noun {
     pub(crate) kind: ObjectKind,
     /// One object in a sentence, such as "a route".
     one: &'static str,
-    about: &'static str,
     /// The verbs that have a command of their own.
     own_verbs: &'static [&'static str],
     /// The fields that `list` shows, as dotted paths.
@@ -102,12 +102,38 @@ impl WriteArgs {
     }
 }
 
-impl ObjectArgs {
-    /// `None` if the command at `path` is no common verb.
-    pub(crate) fn parse(path: &[&str], matches: &ArgMatches) -> Option<Result<Self, clap::Error>> {
-        let (verb, parent) = path.split_last()?;
-        let noun = NOUNS.iter().find(|noun| noun.path == parent && noun.verbs().any(|own| own == *verb))?;
-        Some(noun.parse_verb(verb, matches).map(|verb| Self { noun, verb }))
+/// A type that stands for a noun.
+pub(crate) trait Declared {
+    const NOUN: &Noun;
+}
+
+/// The common verbs of the noun `N`, as subcommands.
+#[derive(Debug)]
+pub(crate) struct Verbs<N>(pub(crate) ObjectArgs, PhantomData<N>);
+
+impl<N: Declared> Subcommand for Verbs<N> {
+    fn augment_subcommands(command: Command) -> Command {
+        command.subcommands(N::NOUN.verbs().map(|verb| N::NOUN.verb(verb)))
+    }
+
+    fn augment_subcommands_for_update(command: Command) -> Command {
+        Self::augment_subcommands(command)
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        N::NOUN.verbs().any(|verb| verb == name)
+    }
+}
+
+impl<N: Declared> FromArgMatches for Verbs<N> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let missing = || clap::Error::new(clap::error::ErrorKind::MissingSubcommand);
+        let (verb, matches) = matches.subcommand().ok_or_else(missing)?;
+        Ok(Self(ObjectArgs { noun: N::NOUN, verb: N::NOUN.parse_verb(verb, matches)? }, PhantomData))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|parsed| *self = parsed)
     }
 }
 
@@ -120,14 +146,6 @@ impl Noun {
     /// The words of one of its commands.
     pub(crate) fn command(&self, verb: &str) -> String {
         format!("portolan {} {verb}", self.path.join(" "))
-    }
-
-    pub(crate) fn add_verbs(&self, command: Command) -> Command {
-        let has_own_options = !command.is_subcommand_required_set();
-        command
-            .about(self.about)
-            .args_conflicts_with_subcommands(has_own_options)
-            .subcommands(self.verbs().map(|verb| self.verb(verb)))
     }
 
     fn verbs(&self) -> impl Iterator<Item = &'static str> {
@@ -211,8 +229,7 @@ impl Flag {
         let argument = Arg::new(self.long).long(self.long).help(self.help);
         let argument = match self.long {
             "region" if matches!(self.effect, FlagEffect::ReplicaRegion) => argument.requires("url"),
-            "tenant" => argument.alias("team"),
-            "base-url" => argument.alias("url"),
+            "base-url" => argument.visible_alias("url"),
             "fallback" => argument.requires("model"),
             "budget-window" | "budget-time-zone" => argument.requires("budget"),
             "key-file" => argument.conflicts_with("key-env"),

@@ -14,7 +14,7 @@ pub(crate) enum People {
     #[command(after_help = "Examples:\n  portolan people key --admin gateway.example.com:7500 --ca ca.pem")]
     Key {
         /// Tenant of the key [default: the only one]
-        #[arg(long, alias = "team")]
+        #[arg(long)]
         tenant: Option<String>,
         /// Model in the settings [default: the first that the key may request]
         #[arg(long)]
@@ -68,7 +68,7 @@ pub(crate) enum People {
 #[derive(Debug, Args)]
 pub(crate) struct TeamArgs {
     /// Tenant [default: the only one]
-    #[arg(long, alias = "team")]
+    #[arg(long)]
     pub(crate) tenant: Option<String>,
     #[command(flatten)]
     pub(crate) report: ReportArgs,

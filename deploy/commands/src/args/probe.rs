@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 const EXAMPLES: &str = "Examples:
-  portolan nodes probe http://127.0.0.1:8080/readyz
+  portolan probe http://127.0.0.1:8080/readyz
   portolan nodes probe https://api.example.com/healthz --ca ca.pem --timeout 5s";
 
 #[derive(Debug, Args)]

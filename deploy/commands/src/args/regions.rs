@@ -11,15 +11,17 @@ use super::ReportArgs;
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionsCommand {
     /// Show each region's health, round-trip times and load, and each model's headroom if a region fails
-    Regions(ReportArgs),
+    List(ReportArgs),
     /// Print the command with which a new machine joins a region, once for each region given
-    AddRegions(AddRegionsArgs),
+    Add(AddRegionsArgs),
+    /// Show how traffic is split between regions
+    Plan(ReportArgs),
     /// Move new requests away from a region gradually, over 30 seconds; expires after --for
     Drain(EvacuateArgs),
     /// Move new requests away from a region immediately; expires after --for
-    Shift(EvacuateArgs),
+    Evacuate(EvacuateArgs),
     /// Take a model in a region, or one replica, out of service until `portolan regions resume`
-    Latch {
+    Cordon {
         /// Region name, or provider:NAME
         region: SiteName,
         /// Model to take out of service
@@ -32,7 +34,7 @@ pub(crate) enum RegionsCommand {
         report: ReportArgs,
     },
     /// Clear a region's drain, evacuation, cordons and flap guard, and cancel its removal; traffic ramps back up over a minute
-    Return {
+    Resume {
         /// Region name, or provider:NAME
         region: SiteName,
         /// Only release the cordons of this model
@@ -42,10 +44,7 @@ pub(crate) enum RegionsCommand {
         report: ReportArgs,
     },
     /// Drain a region, then stop, remove and revoke its machines
-    RemoveRegion(super::removal::RemoveRegionArgs),
-    /// Manage the placement of model replicas on GPUs
-    #[command(subcommand)]
-    Placement(PlacementCommand),
+    Remove(super::removal::RemoveRegionArgs),
 }
 
 #[derive(Debug, Args)]

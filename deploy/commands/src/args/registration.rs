@@ -70,7 +70,7 @@ pub(crate) struct RegisterArgs {
     #[arg(long)]
     pub(crate) url: String,
     /// File with the API key that the server requires [default: the key in `PORTOLAN_REPLICA_CREDENTIAL`, or none]
-    #[arg(long, value_name = "FILE", alias = "api-key-file")]
+    #[arg(long, value_name = "FILE")]
     pub(crate) credential_file: Option<PathBuf>,
     /// Refuse to register unless the token is for this model
     #[arg(long)]

@@ -5,27 +5,10 @@ use clap::{Args, Subcommand};
 
 use super::ReportArgs;
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum RequestsCommand {
-    /// Search requests, newest first
-    #[command(
-        after_help = "Examples:\n  portolan requests list tenant:acme outcome:failed --since 7d\n  portolan requests list --since 15m slower:2s -is:stream"
-    )]
-    Search(SearchArgs),
-    /// Show one request: its stages and attempts, which `portolan explain` includes
-    #[command(
-        hide = true,
-        after_help = "Examples:\n  portolan requests show req_019b5a0c3e7f4d21a8c96b0e51f7d342"
-    )]
-    Show {
-        /// Request ID, from the x-request-id response header
-        request: RequestId,
-        #[command(flatten)]
-        report: ReportArgs,
-    },
-}
-
 #[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  portolan requests list tenant:acme outcome:failed --since 7d\n  portolan requests list --since 15m slower:2s -is:stream"
+)]
 pub(crate) struct SearchArgs {
     /// Terms that must all match, such as tenant:acme or status:5xx; a leading - excludes the matches
     #[arg(value_name = "TERM")]

@@ -1,4 +1,4 @@
-//! Options of `portolan route`.
+//! Options of `portolan routes test`.
 
 use std::path::PathBuf;
 
@@ -13,12 +13,6 @@ const EXPLAIN_EXAMPLES: &str = "Examples:
   portolan routes test chat --key web-1 --mesh ./data
   portolan routes test chat --key web-1 --body request.json --region eu --country DE
   portolan routes test chat --key web-1 -H x-portolan-scenario:support --at 2026-01-31T22:00:00Z --json";
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum RouteCommand {
-    /// Show how an edge would route a request now, without calling a model or using limits or budgets
-    Explain(RouteExplainArgs),
-}
 
 #[derive(Debug, Args)]
 #[command(after_help = EXPLAIN_EXAMPLES)]

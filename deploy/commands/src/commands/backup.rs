@@ -8,27 +8,31 @@ use std::path::{Path, PathBuf};
 use central::backup::{BackupError, BackupSummary, VerifiedBackup};
 use runtime::{Host, OpenMode};
 
-use crate::args::backup::{BackupArgs, BackupCommand};
+use crate::args::backup::{BackupArgs, BackupCommand, CreateArgs};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::progress::{ProgressLine, mebibytes};
 use crate::{node, out};
 
 pub(crate) fn run(arguments: &BackupArgs) -> CliResult {
-    match (&arguments.command, &arguments.file) {
-        (Some(BackupCommand::Verify { file, seal_keys, json }), _file) => {
+    match &arguments.command {
+        None => create(&arguments.create),
+        Some(BackupCommand::Create(options)) => create(options),
+        Some(BackupCommand::Verify { file, seal_keys, json }) => {
             node::block_on(check(file, seal_keys.as_deref(), *json))
         }
-        (None, Some(file)) => {
-            check_destination(file)?;
-            super::with_admin(&arguments.report.reach, |admin| async move {
-                refuse_other_file(file).await?;
-                let summary = save(&admin, file, arguments.local).await?;
-                show(&format!("wrote and verified {}", file.display()), &summary, arguments.report.json)
-            })
-        }
-        (None, None) => Err(CliError::new(ExitReason::Usage, "name the file to write")),
+        Some(BackupCommand::Restore(options)) => restore::run(options),
     }
+}
+
+fn create(CreateArgs { file, local, report }: &CreateArgs) -> CliResult {
+    let file = file.as_ref().ok_or_else(|| CliError::new(ExitReason::Usage, "name the file to write"))?;
+    check_destination(file)?;
+    super::with_admin(&report.reach, |admin| async move {
+        refuse_other_file(file).await?;
+        let summary = save(&admin, file, *local).await?;
+        show(&format!("wrote and verified {}", file.display()), &summary, report.json)
+    })
 }
 
 async fn check(file: &Path, seal_keys: Option<&Path>, as_json: bool) -> CliResult {

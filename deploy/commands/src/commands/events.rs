@@ -10,7 +10,7 @@ use central::api::{
 
 use super::usage::QueryString;
 use super::{print_json, with_admin};
-use crate::args::events::{CurrencyCommand, EventsCommand, ExportReceiptsArgs, WebhooksCommand};
+use crate::args::events::{CurrencyCommand, ExportReceiptsArgs, WebhooksCommand};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::{self, ReadAccess};
@@ -20,14 +20,8 @@ const CURRENCY_PATH: &str = "/v1/currency";
 /// Longer than central's timeout of a delivery.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn run(command: &EventsCommand) -> CliResult {
-    match command {
-        EventsCommand::ExportReceipts(options) => {
-            with_admin(&options.report.reach, |admin| async move { export(&admin, options).await })
-        }
-        EventsCommand::Currency { command } => currency(command),
-        EventsCommand::Webhooks { command } => webhooks(command),
-    }
+pub(crate) fn export_receipts(options: &ExportReceiptsArgs) -> CliResult {
+    with_admin(&options.report.reach, |admin| async move { export(&admin, options).await })
 }
 
 /// The cursor is saved only after its page is written, so an interrupted export repeats receipts and skips none.
@@ -83,7 +77,7 @@ async fn unknown_tenant_warning(admin: &AdminClient, tenant: &TenantName) -> Opt
     Some(format!("warning: tenant {:?} is not configured and has no recorded usage{near}", unknown.value))
 }
 
-fn currency(command: &CurrencyCommand) -> CliResult {
+pub(crate) fn currency(command: &CurrencyCommand) -> CliResult {
     let (CurrencyCommand::Show(report)
     | CurrencyCommand::Set { report, .. }
     | CurrencyCommand::Clear(report)) = command;
@@ -112,7 +106,7 @@ fn currency(command: &CurrencyCommand) -> CliResult {
     })
 }
 
-fn webhooks(command: &WebhooksCommand) -> CliResult {
+pub(crate) fn webhooks(command: &WebhooksCommand) -> CliResult {
     match command {
         WebhooksCommand::List(report) => {
             with_admin(&report.reach, |admin| async move { list(&admin, report.json).await })

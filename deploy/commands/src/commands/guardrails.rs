@@ -7,16 +7,13 @@ use super::objects::cell;
 use super::requests::warn_of_gaps;
 use super::{print_json, with_admin};
 use crate::args::ReportArgs;
-use crate::args::guardrails::{GuardrailsArgs, GuardrailsCommand};
+use crate::args::guardrails::TestArgs;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult};
 use crate::files;
 use crate::out::{self, Table};
 
-pub(crate) fn run(arguments: &GuardrailsArgs) -> CliResult {
-    let Some(GuardrailsCommand::Test { name, text, report }) = &arguments.command else {
-        return results(&arguments.report);
-    };
+pub(crate) fn run_test(TestArgs { name, text, report }: &TestArgs) -> CliResult {
     let text = if text == "-" { files::read_stdin()? } else { text.clone() };
     with_admin(&report.reach, |admin| async move {
         let result = test(&admin, &json!({"name": name, "text": text})).await?;
@@ -39,7 +36,7 @@ pub(super) fn describe_test(response: &Value) -> String {
     if result == "blocked" { format!("{result}{rules}") } else { format!("{result}{rules}: {text}") }
 }
 
-fn results(report: &ReportArgs) -> CliResult {
+pub(crate) fn results(report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
         let response: GuardrailsResponse = admin.get("/v1/guardrails").await?;
         warn_of_gaps(&response.unresponsive, &[]);

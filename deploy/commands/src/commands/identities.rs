@@ -190,7 +190,7 @@ pub(crate) fn nodes(command: &NodesCommand) -> CliResult {
             })
         }
         NodesCommand::Replace(options) => super::removal::replace(options),
-        NodesCommand::Remove { name, yes, report } => {
+        NodesCommand::Delete { name, yes, report } => {
             confirm(
                 &format!(
                     "Remove {name}, revoke its certificate and free its name? An edge of `serve` takes its whole machine with it."

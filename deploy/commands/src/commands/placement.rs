@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// rollout.
 const STALLED_POLLS: usize = 10;
 
-pub(super) fn run(command: regions::PlacementCommand) -> CliResult {
+pub(crate) fn run(command: regions::PlacementCommand) -> CliResult {
     match command {
         regions::PlacementCommand::Status { model, all, report } => {
             with_admin(&report.reach, |admin| async move {
@@ -121,7 +121,7 @@ async fn wait(admin: &AdminClient) -> Result<PlacementResponse, CliError> {
 fn blockers(now: &PlacementResponse) -> Vec<String> {
     // On Kubernetes, a problem other than a failed start is a pod that cannot run.
     let mut blockers = status::region_problems(now, |fleet| {
-        *fleet.mode == AllocationMode::Totals && fleet.models.values().all(|model| model.failure.is_none())
+        fleet.mode == AllocationMode::Totals && fleet.models.values().all(|model| model.failure.is_none())
     });
     blockers.retain(|why| !why.contains(POD_IN_PREPARATION));
     if !now.models.iter().any(|(name, model)| is_progressing(now, name, model)) {

@@ -9,15 +9,6 @@ use crate::failure::CliResult;
 use crate::out;
 use crate::out::utc;
 
-pub(super) async fn explain(admin: &AdminClient, request: RequestId, as_json: bool) -> CliResult {
-    let refusal: RefusalResponse = admin.get(&format!("/v1/refusals/{request}")).await?;
-    if as_json {
-        return super::print_json(&refusal);
-    }
-    print(&refusal);
-    Ok(())
-}
-
 pub(super) fn print(refusal: &RefusalResponse) {
     for line in lines(refusal) {
         out::line(&line);

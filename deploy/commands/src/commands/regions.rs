@@ -1,4 +1,4 @@
-//! `portolan regions`, `plan`, `drain`, `shift`, `latch` and `return`.
+//! `portolan regions`: their state, the traffic plan, and orders that move traffic.
 
 mod add;
 
@@ -24,18 +24,18 @@ pub(crate) fn run(command: RegionsCommand) -> CliResult {
         send_order(&region, verb, &SiteOrderRequest { for_s: Some(seconds), force }, &report)
     };
     match command {
-        RegionsCommand::Regions(report) => list(&report),
-        RegionsCommand::AddRegions(options) => add::run(&options),
+        RegionsCommand::List(report) => list(&report),
+        RegionsCommand::Plan(report) => plan(&report),
+        RegionsCommand::Add(options) => add::run(&options),
         RegionsCommand::Drain(options) => evacuate("drain", options),
-        RegionsCommand::Shift(options) => evacuate("shift", options),
-        RegionsCommand::RemoveRegion(options) => super::removal::remove_region(&options),
-        RegionsCommand::Latch { region, model, replica, report } => {
+        RegionsCommand::Evacuate(options) => evacuate("shift", options),
+        RegionsCommand::Remove(options) => super::removal::remove_region(&options),
+        RegionsCommand::Cordon { region, model, replica, report } => {
             send_order(&region, "latch", &SiteLatchRequest { model, replica }, &report)
         }
-        RegionsCommand::Return { region, model, report } => {
+        RegionsCommand::Resume { region, model, report } => {
             return_to_service(&region, &SiteReturnRequest { model }, &report)
         }
-        RegionsCommand::Placement(command) => placement::run(command),
     }
 }
 
@@ -80,7 +80,7 @@ fn impaired_state(site: &SiteName, item: &AttentionItem) -> Option<&'static str>
     (item.subject == name).then_some(state)
 }
 
-pub(crate) fn plan(report: &ReportArgs) -> CliResult {
+fn plan(report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
         let plan: TrafficPlanResponse = admin.get("/v1/regions/plan").await?;
         if report.json {
@@ -109,7 +109,7 @@ pub(crate) fn plan(report: &ReportArgs) -> CliResult {
         }
         if table.is_empty() {
             out::line(
-                "no traffic plan yet: models with replicas are planned within ten seconds of their first few requests (use -f FILE to preview configuration changes)",
+                "no traffic plan yet: models with replicas are planned within ten seconds of their first few requests",
             );
         } else {
             out::line(format!(

@@ -9,7 +9,7 @@ use telemetry::record::GuardrailRecord;
 use super::status::amount;
 use super::usage::QueryString;
 use super::{explain, print_json, refusal, with_admin};
-use crate::args::requests::{RequestsCommand, SearchArgs};
+use crate::args::requests::SearchArgs;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult};
 use crate::import::bills::as_rfc3339;
@@ -18,20 +18,8 @@ use crate::out::{self, Table, utc};
 /// The most pages that one search fetches.
 const MAX_PAGES: usize = 100;
 
-pub(crate) fn run(command: &RequestsCommand) -> CliResult {
-    match command {
-        RequestsCommand::Search(options) => {
-            with_admin(&options.report.reach, |admin| async move { search(&admin, options).await })
-        }
-        RequestsCommand::Show { request, report } => with_admin(&report.reach, |admin| async move {
-            let found: RequestResponse = admin.get(&format!("/v1/requests/{request}")).await?;
-            if report.json {
-                return print_json(&found);
-            }
-            print_request(&found);
-            Ok(())
-        }),
-    }
+pub(crate) fn list(options: &SearchArgs) -> CliResult {
+    with_admin(&options.report.reach, |admin| async move { search(&admin, options).await })
 }
 
 /// Fetches pages until `--limit` requests are found. Central ends a page early after a long scan.

@@ -6,7 +6,7 @@ use central::api::RouteExplainRequest;
 use edge::decision::{BudgetReport, CandidateReport, Decision, Explanation, LeaseDecision, PathChoice};
 use serde::Deserialize;
 
-use crate::args::route::{RouteCommand, RouteExplainArgs};
+use crate::args::route::RouteExplainArgs;
 use crate::failure::{CliError, CliResult};
 use crate::files;
 use crate::out::{self, Table};
@@ -21,7 +21,7 @@ struct Answer {
     explanation: Explanation,
 }
 
-pub(crate) fn run(RouteCommand::Explain(arguments): RouteCommand) -> CliResult {
+pub(crate) fn run(arguments: RouteExplainArgs) -> CliResult {
     let RouteExplainArgs { model, key, body, path, headers, region, edge, country, at, report } = arguments;
     let body = body.as_deref().map(read_body).transpose()?;
     let request = RouteExplainRequest { model, key, edge, region, path, headers, body, country, at };

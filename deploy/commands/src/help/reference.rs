@@ -24,11 +24,7 @@ fn generated_command_reference_is_current() {
         if text.is_empty() { text } else { format!("## {heading}\n\n{text}") }
     };
     let grouped = GROUPS.map(|(heading, names)| section(heading, names)).concat();
-    let aliases: String = super::nouns::spellings()
-        .map(|(shown, defined)| format!("| `{}` | `{}` |\n", defined.join(" "), shown.join(" ")))
-        .collect();
-    let others = section(UNGROUPED, &others);
-    let page = format!("{grouped}{others}## Aliases\n\n| Alias | Command |\n|---|---|\n{aliases}");
+    let page = grouped + &section(UNGROUPED, &others);
     generated::check_page("docs/reference/cli.md", &page).unwrap();
 }
 

@@ -3,8 +3,8 @@
 use super::*;
 
 /// Commands that print no result: they run until they are stopped, or write a file in a fixed format.
-const WITHOUT_JSON: [&str; 7] =
-    ["serve", "up", "nodes edge", "nodes central", "nodes demo", "completions", "man"];
+const WITHOUT_JSON: [&str; 9] =
+    ["serve", "up", "edge", "central", "nodes edge", "nodes central", "nodes demo", "completions", "man"];
 
 /// Every command that can be run, with its words after `portolan`.
 fn runnable() -> Vec<(String, Command)> {
@@ -115,15 +115,17 @@ fn every_command_that_prints_a_result_takes_json() {
 
 #[test]
 fn the_context_may_stand_before_or_after_the_command() {
-    for words in [["portolan", "--context", "prod", "epochs"], ["portolan", "epochs", "--context", "prod"]] {
-        let crate::args::Command::Epochs(report) = parse_words(&words).unwrap().command else { panic!() };
+    for words in [["portolan", "--context", "prod", "reload"], ["portolan", "reload", "--context", "prod"]] {
+        let crate::args::tree::Command::Reload(report) = parse_words(&words).unwrap().command else {
+            panic!()
+        };
         assert_eq!(report.reach.context.as_deref(), Some("prod"));
     }
 }
 
 #[test]
 fn a_usage_error_escapes_the_argument_that_it_quotes() {
-    let error = parse_words(&["portolan", "rollback", "1\u{1b}[2J\nerror: forged"]).unwrap_err();
+    let error = parse_words(&["portolan", "config", "rollback", "1\u{1b}[2J\nerror: forged"]).unwrap_err();
     let text = error.render().ansi().to_string();
     assert!(text.contains(r"1\u001b[2J\nerror: forged"), "{text}");
 }
@@ -151,17 +153,17 @@ fn every_command_has_a_man_page_with_its_examples() {
 #[test]
 fn an_error_of_the_admin_api_names_the_flag_of_its_field() {
     for (line, message, expected) in [
-        ("capture start acme --reason r --for 2h", "duration_s: too long", Some("--for: too long")),
+        ("requests capture start acme --reason r --for 2h", "duration_s: too long", Some("--for: too long")),
         (
-            "requests search -is:retry",
+            "requests list -is:retry",
             "from: is after `to`, not `x`",
             Some("--since: is after `--until`, not `x`"),
         ),
-        ("requests search a", "q: term 1 is wrong", Some("query: term 1 is wrong")),
-        ("currency set EUR 0", "per_usd: must be positive", Some("PER_USD: must be positive")),
+        ("requests list a", "q: term 1 is wrong", Some("query: term 1 is wrong")),
+        ("usage currency set EUR 0", "per_usd: must be positive", Some("PER_USD: must be positive")),
         ("keys rotate ci", "overlap_s: too long", Some("--overlap: too long")),
         ("usage --user-hash 1", "user_hash=1: too short", Some("--user-hash=1: too short")),
-        ("epochs", "nothing was changed: too large", None),
+        ("config history", "nothing was changed: too large", None),
     ] {
         let words: Vec<_> = ["portolan"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
         assert_eq!(name_flags(&words, message).as_deref(), expected, "{line}");
@@ -170,10 +172,12 @@ fn an_error_of_the_admin_api_names_the_flag_of_its_field() {
 
 #[test]
 fn a_search_takes_negated_terms_between_flags_and_no_age_without_a_unit() {
-    let search = |words: &[&str]| parse_words(&[&["portolan", "requests", "search"][..], words].concat());
+    let search = |words: &[&str]| parse_words(&[&["portolan", "requests", "list"][..], words].concat());
     let parsed = search(&["-tenant:acme", "--since", "30s", "is:retry", "--", "-app:web"]).unwrap();
-    let crate::args::Command::Requests { command } = parsed.command else { panic!() };
-    let crate::args::requests::RequestsCommand::Search(options) = command else { panic!() };
+    let crate::args::tree::Command::Requests(crate::args::tree::Requests::List(options)) = parsed.command
+    else {
+        panic!()
+    };
     let terms: Vec<_> = options.terms.iter().map(|term| term.trim()).collect();
     assert_eq!(terms, ["-tenant:acme", "is:retry", "-app:web"]);
     assert_eq!(options.since.as_deref(), Some("30s"));
@@ -184,30 +188,13 @@ fn a_search_takes_negated_terms_between_flags_and_no_age_without_a_unit() {
 
 #[test]
 fn a_malformed_request_id_gets_its_form() {
-    let error = parse_words(&["portolan", "requests", "show", "123"]).unwrap_err().to_string();
+    let error = parse_words(&["portolan", "explain", "123"]).unwrap_err().to_string();
     assert!(error.contains("must be \"req_\" and 32 hexadecimal digits"), "{error}");
 }
 
 #[test]
-fn both_spellings_of_a_command_mean_the_same() {
-    let commands = runnable();
-    for (shown, defined) in nouns::spellings() {
-        let prefix = format!("portolan {} ", shown.join(" "));
-        let mut all = commands.iter().flat_map(|(_path, command)| examples(command));
-        let example = all.find(|words| format!("{} ", words.join(" ")).starts_with(&prefix));
-        let example = example.unwrap_or_else(|| panic!("{prefix}has no example"));
-        let rest: Vec<_> = example[1 + shown.len()..].iter().map(String::as_str).collect();
-        let parsed = |path: &[&str]| {
-            let words = [&["portolan", "--color", "never"][..], path, &rest[..]].concat();
-            format!("{:?}", parse_words(&words).unwrap_or_else(|error| panic!("{words:?}: {error}")))
-        };
-        assert_eq!(parsed(&shown), parsed(&defined));
-    }
-}
-
-#[test]
 fn every_kind_of_object_has_the_same_verbs() {
-    use crate::args::objects::{NOUNS, VERBS};
+    use crate::args::objects::nouns::ALL as NOUNS;
     let paths: Vec<_> = runnable().into_iter().map(|(path, _command)| path).collect();
     for kind in wire::catalog::ObjectKind::ALL {
         assert!(NOUNS.iter().any(|noun| noun.kind == kind), "no noun has {kind:?}");

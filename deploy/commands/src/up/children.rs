@@ -59,7 +59,7 @@ impl ChildProcesses {
         })?;
         let mut planned = Vec::new();
         for demo in &layout.demos {
-            let mut arguments: Vec<OsString> = vec!["demo".into(), "--until-eof".into()];
+            let mut arguments: Vec<OsString> = vec!["nodes".into(), "demo".into(), "--until-eof".into()];
             arguments.extend(["--listen".into(), demo.listen.to_string().into()]);
             arguments.extend(["--name".into(), demo.name.clone().into()]);
             arguments.extend(["--region".into(), demo.region.clone().into()]);

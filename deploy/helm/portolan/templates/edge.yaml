@@ -55,6 +55,7 @@ spec:
         # Does nothing if the volume already holds this edge's valid certificate.
         - name: join
           args:
+            - nodes
             - join
             - --token-file=/etc/portolan/join/token
             - --central={{ include "portolan.seeds" $ }}

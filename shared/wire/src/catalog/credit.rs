@@ -19,7 +19,18 @@ pub struct CreditPolicy {
 }
 
 /// The treatment of a call whose worst-case hold does not fit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    strum::VariantArray,
+    strum::IntoStaticStr,
+)]
 #[strum(serialize_all = "snake_case", const_into_str)]
 pub enum WhenShort {
     /// Queue behind the calls in progress. Lower the output cap if the hold can never fit, or the queue is slow.

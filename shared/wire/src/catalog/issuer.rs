@@ -163,7 +163,19 @@ pub enum KeyMaterial {
 }
 
 /// An asymmetric JWS algorithm (RFC 7518, RFC 8037). A shared secret would let every edge issue tokens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::VariantArray,
+    strum::IntoStaticStr,
+)]
 #[strum(serialize_all = "UPPERCASE", const_into_str)]
 pub enum SignatureAlgorithm {
     Rs256,

@@ -15,7 +15,8 @@ impl Mesh {
         let credentials = home.join("credentials").join(name);
         let pki = home.join("pki");
         let to = credentials.to_str().unwrap();
-        let issue = ["pki", "issue", "--role", "central", "--region", region, "--node", name, "--out", to];
+        let issue =
+            ["nodes", "pki", "issue", "--role", "central", "--region", region, "--node", name, "--out", to];
         let issued = self.portolan(&[&issue[..], &["--dir", pki.to_str().unwrap()]].concat());
         assert!(issued.status.success(), "{issued:?}");
         let config = home.join(format!("{name}.toml"));

@@ -57,12 +57,12 @@ async fn after_a_restore_no_revoked_key_works_and_every_call_is_charged_once() {
     .await;
     assert!(status["era"].as_u64() > Some(0) && status["members"].as_array().unwrap().len() == 1, "{status}");
     assert_eq!(accepted(&mesh, &before).await + accepted(&mesh, &after).await, 0);
-    assert!(mesh.operate(&["get", "keys", "after-key"]).unwrap().contains("revoked: true"));
+    assert!(mesh.operate(&["config", "show", "keys", "after-key"]).unwrap().contains("revoked: true"));
 
     stopper.stop();
     let paid = load.await.unwrap();
     until("every call is in the ledger once", async || {
-        let ledger = query(&mesh, &["ledger", "check"])?;
+        let ledger = query(&mesh, &["budgets", "ledger", "check"])?;
         let row = ledger["rows"].as_array()?.iter().find(|row| row["name"] == "payer")?;
         (row["receipts"] == paid * CENT
             && ["crash", "overrun", "corrected"].iter().all(|other| row[other] == 0))
@@ -73,7 +73,7 @@ async fn after_a_restore_no_revoked_key_works_and_every_call_is_charged_once() {
     assert_eq!(BTreeSet::from_iter(&requests).len(), requests.len());
 
     let address = mesh.join(4, "central-four", "us").await.to_string();
-    let add = ["members", "add", "--id", "4", "--name", "central-four", "--region", "us"];
+    let add = ["nodes", "members", "add", "--id", "4", "--name", "central-four", "--region", "us"];
     assert!(
         mesh.operate(&[&add[..], &["--mesh-address", &address]].concat()).unwrap().contains("central-four")
     );
@@ -133,12 +133,12 @@ fn bad_input_changes_nothing(mesh: &Mesh, file: &Path) {
 
 fn restore(mesh: &Mesh, file: &Path) -> std::process::Output {
     let config = mesh.node("central-eu").config.to_str().unwrap();
-    mesh.portolan(&["restore", file.to_str().unwrap(), "--config", config])
+    mesh.portolan(&["backup", "restore", file.to_str().unwrap(), "--config", config])
 }
 
 /// The request IDs of the paying tenant's receipts.
 fn requests(mesh: &Mesh) -> Option<Vec<String>> {
-    let listed = query(mesh, &["receipts", "--tenant", "payer", "--limit", "100000"])?;
+    let listed = query(mesh, &["usage", "receipts", "--tenant", "payer", "--limit", "100000"])?;
     Some(
         listed["receipts"]
             .as_array()?

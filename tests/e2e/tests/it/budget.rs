@@ -194,7 +194,7 @@ async fn settled(mesh: &Mesh, budget: &str) -> Value {
     let host = Host::real();
     for _ in 0..300 {
         let report: Value =
-            serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).unwrap()).unwrap();
+            serde_json::from_str(&mesh.operate(&["budgets", "ledger", "check", "--json"]).unwrap()).unwrap();
         assert_eq!(report["balanced"], true, "{report}");
         let rows = report["rows"].as_array().unwrap();
         let row = rows
@@ -208,7 +208,7 @@ async fn settled(mesh: &Mesh, budget: &str) -> Value {
         // Idle credit returns after two seconds; ask again until it has.
         host.sleep(Duration::from_millis(100)).await;
     }
-    panic!("credit of {budget} never came back: {:?}", mesh.operate(&["ledger", "check"]));
+    panic!("credit of {budget} never came back: {:?}", mesh.operate(&["budgets", "ledger", "check"]));
 }
 
 async fn in_parallel(mesh: &Mesh, story: &TenantConfig, calls: usize, body: &str) -> BTreeMap<u16, usize> {

@@ -53,7 +53,7 @@ async fn a_credential_reaches_only_its_provider_costs_nothing_and_fails_alone() 
     let file = mesh.dir().join("own.yaml");
     let logged = "tenants: [{name: team, allow_shadow: true, content_log: {regions: [eu, us, ap]}}]";
     tests::mesh::rewrite(&file, &format!("{config}{logged}"));
-    mesh.operate(&["apply", "-f", file.to_str().unwrap()]).unwrap();
+    mesh.operate(&["config", "apply", "-f", file.to_str().unwrap()]).unwrap();
     mesh.operate(&["requests", "capture", "start", "team", "--reason", "test"]).unwrap();
 
     for region in REGIONS {

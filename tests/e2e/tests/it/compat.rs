@@ -49,10 +49,10 @@ async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
     .await;
     assert_eq!(crashed["cost"], expected["crashed"]["cost"]);
     for command in ["get", "epochs", "ledger decisions", "usage"] {
-        let found = query(&mesh, &command.split(' ').collect::<Vec<_>>()).unwrap();
+        let found = query(&mesh, &current_words(command)).unwrap();
         assert!(contains(&found, &expected[command]), "{command}: {found}");
     }
-    assert_eq!(query(&mesh, &["status"]).unwrap()["level"], 1);
+    assert_eq!(query(&mesh, &["status"]).unwrap()["level"], 4);
     assert_spent(&mesh, &expected["spent"]);
 
     // No credential changes only if the sealed credentials open to the secrets that were applied.
@@ -62,7 +62,7 @@ async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
     let changes_a_credential = |text: &str| {
         let file = mesh.dir().join("providers.yaml");
         mesh::rewrite(&file, text);
-        mesh.operate(&["plan", "-f", file.to_str().unwrap()]).unwrap().contains("credential")
+        mesh.operate(&["config", "plan", "-f", file.to_str().unwrap()]).unwrap().contains("credential")
     };
     assert!(!changes_a_credential(&providers));
     assert!(changes_a_credential(&providers.replace("vendor-b", "vendor-c")));
@@ -123,7 +123,7 @@ fn assert_spent(mesh: &Mesh, expected: &Value) {
         let row = budgets["budgets"].as_array().unwrap().iter().find(|row| row["budget"] == **name).unwrap();
         assert_eq!(row["spent"], *spent, "{name}");
     }
-    mesh.operate(&["ledger", "check"]).unwrap();
+    mesh.operate(&["budgets", "ledger", "check"]).unwrap();
 }
 
 fn compat() -> PathBuf {
@@ -165,7 +165,7 @@ async fn assert_objects(client: &TestClient, url: &str, objects: &Value) {
 /// Central gives the results of these commands, and these reports of the admin API.
 async fn assert_usage(mesh: &Mesh, expected: &Value) {
     for (command, report) in expected["reports"].as_object().unwrap() {
-        assert_contains(&query(mesh, &command.split(' ').collect::<Vec<_>>()).unwrap(), report);
+        assert_contains(&query(mesh, &current_words(command)).unwrap(), report);
     }
     // These reports cover a packed hour: its totals by model, and its receipts by user.
     let operator = TestClient::operator(&mesh.facts.operator, "central-eu");
@@ -178,9 +178,22 @@ async fn assert_usage(mesh: &Mesh, expected: &Value) {
 /// Waits until the tenant `crashed` has exactly these receipts.
 async fn wait_for_receipts(mesh: &Mesh, expected: &Value) {
     until("the recovered receipts", async || {
-        let found = &query(mesh, &["receipts", "--tenant", "crashed"])?["receipts"];
+        let found = &query(mesh, &["usage", "receipts", "--tenant", "crashed"])?["receipts"];
         let has_as_many = found.as_array()?.len() == expected.as_array()?.len();
         (has_as_many && contains(found, expected)).then_some(())
     })
     .await;
+}
+
+/// The words of a command whose output was recorded under the spelling of its release.
+fn current_words(recorded: &str) -> Vec<&str> {
+    let current = match recorded {
+        "get" => "config show",
+        "epochs" => "config history",
+        "ledger decisions" => "budgets ledger decisions",
+        "currency show" => "usage currency show",
+        "rollout list" => "routes rollout list",
+        unchanged => unchanged,
+    };
+    current.split(' ').collect()
 }

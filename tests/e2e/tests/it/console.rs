@@ -60,8 +60,8 @@ async fn a_session_works_at_every_node_and_its_playground_requests_are_paid_by_t
     assert_eq!(own["models"][0]["values"]["model"], "demo-small", "{own}");
 
     TenantConfig::new("other").apply(&mesh);
-    mesh.operate(&["set", "key", "other-key", "allowed_ips=[192.0.2.0/24]"]).unwrap();
-    mesh.operate(&["set", "tenant", "played", "residency=[us]"]).unwrap();
+    mesh.operate(&["config", "edit", "key", "other-key", "allowed_ips=[192.0.2.0/24]"]).unwrap();
+    mesh.operate(&["config", "edit", "tenant", "played", "residency=[us]"]).unwrap();
     let mut files = chat("demo", "edge-eu");
     files["path"] = "/v1/files".into();
     for (request, status, is_of_edge) in [

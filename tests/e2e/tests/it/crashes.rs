@@ -45,20 +45,21 @@ async fn a_killed_edge_charges_an_estimate_for_what_was_in_flight_and_one_comman
     mesh.restart("edge-eu");
 
     let cost = charged(&mesh).await;
-    let life = asked(&mesh, &["ledger", "crashes", "--json"])["crashes"][0]["life"].to_string();
-    let refund = ["ledger", "refund", "edge-eu", "--life", &life, "--reason", "our outage"];
+    let life = asked(&mesh, &["budgets", "ledger", "crashes", "--json"])["crashes"][0]["life"].to_string();
+    let refund = ["budgets", "ledger", "refund", "edge-eu", "--life", &life, "--reason", "our outage"];
     let told = mesh.operate(&refund).unwrap();
     assert!(told.contains("of of-tenant") && told.contains("of of-key"), "{told}");
     assert!(mesh.operate(&refund).unwrap().contains("no account changed"));
     assert_eq!(spent(&mesh), [2 * ANSWER; 2], "{cost} was refunded");
-    let unknown = mesh.operate(&["ledger", "refund", "edge-eu", "--life", "99", "--reason", "a typo"]);
+    let unknown =
+        mesh.operate(&["budgets", "ledger", "refund", "edge-eu", "--life", "99", "--reason", "a typo"]);
     assert!(unknown.unwrap_err().contains("portolan budgets ledger crashes"));
 }
 
 /// Waits for the crash's receipts, checks them against the budgets and the totals, and returns their cost.
 async fn charged(mesh: &Mesh) -> u64 {
     let receipts = until("two answers and three crash receipts", async || {
-        let listed = asked(mesh, &["receipts", "--tenant", "crash", "--json"]);
+        let listed = asked(mesh, &["usage", "receipts", "--tenant", "crash", "--json"]);
         Some(listed["receipts"].as_array()?.clone()).filter(|receipts| receipts.len() >= 5)
     })
     .await;
@@ -72,13 +73,14 @@ async fn charged(mesh: &Mesh) -> u64 {
     let cost: u64 = crashed.iter().sum();
     // The restarted edge renews its standing credit, so `held` is 0 only for a moment.
     until("the crash is booked", async || {
-        let is_listed = asked(mesh, &["ledger", "crashes", "--json"])["crashes"][0]["cost"] == cost;
+        let is_listed =
+            asked(mesh, &["budgets", "ledger", "crashes", "--json"])["crashes"][0]["cost"] == cost;
         (is_listed && spent(mesh).iter().all(|spent| *spent >= 2 * ANSWER + cost)).then_some(())
     })
     .await;
     assert_eq!(spent(mesh), [2 * ANSWER + cost; 2]);
     assert_eq!(asked(mesh, &["usage", "--tenant", "crash", "--json"])["rows"][0]["cost"], 2 * ANSWER + cost);
-    assert_eq!(asked(mesh, &["ledger", "crashes", "--json"])["crashes"][0]["cost"], cost);
+    assert_eq!(asked(mesh, &["budgets", "ledger", "crashes", "--json"])["crashes"][0]["cost"], cost);
     cost
 }
 

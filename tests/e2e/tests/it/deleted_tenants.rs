@@ -21,13 +21,13 @@ async fn the_operator_keeps_the_records_of_a_deleted_tenant_and_its_successor_se
     ));
     let key = tenant.key();
     tenant.apply(&mesh);
-    mesh.operate(&["capture", "start", "acme", "--reason", "former-ticket"]).unwrap();
-    mesh.operate(&["admin-tokens", "create", "former-ci", "--role", "admin", "--tenant", "acme"]).unwrap();
+    mesh.operate(&["requests", "capture", "start", "acme", "--reason", "former-ticket"]).unwrap();
+    mesh.operate(&["auth", "tokens", "create", "former-ci", "--role", "admin", "--tenant", "acme"]).unwrap();
     let former = answered(&mesh, &key, "cached", 200).await;
     let refused = answered(&mesh, &key, "former-model", 404).await;
 
     for object in [["key", "acme-key"], ["app", "acme/app"], ["tenant", "acme"]] {
-        mesh.operate(&[&["delete"][..], &object].concat()).unwrap();
+        mesh.operate(&[&["config", "delete"][..], &object].concat()).unwrap();
     }
     answered(&mesh, &key, "cached", 401).await;
     tenant.with("role_bindings: [{name: bob, role: admin, tenant: acme, certificates: [bob]}]").apply(&mesh);
@@ -36,6 +36,7 @@ async fn the_operator_keeps_the_records_of_a_deleted_tenant_and_its_successor_se
     let bob = mesh.dir().join("bob");
     let pki = mesh.dir().join("mesh/pki");
     let issue = [
+        "nodes",
         "pki",
         "issue",
         "--role",

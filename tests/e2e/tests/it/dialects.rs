@@ -61,7 +61,7 @@ async fn openai_callers_use_models_of_other_apis_and_pay_what_they_used() {
 
     let books = until("every receipt is applied", async || {
         let books: Value =
-            serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).unwrap()).unwrap();
+            serde_json::from_str(&mesh.operate(&["budgets", "ledger", "check", "--json"]).unwrap()).unwrap();
         let row = books["rows"].as_array()?.iter().find(|row| row["name"] == "abroad-all")?;
         let costs = records(&mesh).iter().filter_map(|record| record["cost"].as_u64()).sum::<u64>();
         (row["receipts"] == costs).then(|| books.clone())

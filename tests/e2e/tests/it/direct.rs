@@ -157,11 +157,11 @@ async fn stores_credential(mesh: &Mesh, region: &str) -> bool {
 }
 
 fn assert_export_changes_nothing(mesh: &Mesh, field: &str) {
-    let exported = mesh.operate(&["get"]).unwrap();
+    let exported = mesh.operate(&["config", "show"]).unwrap();
     let file = mesh.dir().join("exported.yaml");
     assert!(exported.contains(&format!("{field}:")) && !exported.contains("canary"), "{exported}");
     tests::mesh::rewrite(&file, &exported);
-    let plan = mesh.operate(&["plan", "-f", file.to_str().unwrap()]).unwrap();
+    let plan = mesh.operate(&["config", "plan", "-f", file.to_str().unwrap()]).unwrap();
     assert!(plan.contains("Nothing to change"), "{plan}");
 }
 

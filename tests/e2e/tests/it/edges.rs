@@ -141,7 +141,7 @@ impl Callers {
     async fn balance(&self, mesh: &Mesh) {
         let mut row = Value::Null;
         for _look in 0..300 {
-            let report = mesh.operate(&["ledger", "check", "--json"]).unwrap_or_default();
+            let report = mesh.operate(&["budgets", "ledger", "check", "--json"]).unwrap_or_default();
             let report: Value = serde_json::from_str(&report).unwrap_or_default();
             let rows = report["rows"].as_array().cloned().unwrap_or_default();
             row = rows.into_iter().find(|row| row["name"] == "strict").unwrap_or_default();

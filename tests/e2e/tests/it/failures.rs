@@ -103,7 +103,7 @@ async fn balanced(mesh: &Mesh) {
     let host = Host::real();
     let mut last = String::new();
     for _ in 0..300 {
-        match mesh.operate(&["ledger", "check", "--json"]) {
+        match mesh.operate(&["budgets", "ledger", "check", "--json"]) {
             Ok(report) => {
                 let report: Value = serde_json::from_str(&report).unwrap();
                 assert_eq!(report["balanced"], true, "{report}");

@@ -29,9 +29,9 @@ async fn answers_follow_the_edges() {
     answers(port, "api.mesh.test", &[US, EU]).await;
     shows(&mesh, "portolan_geo_connections_total{country=\"unknown\"}").await;
     shows(&mesh, "portolan_geo_requests_total{country=\"unknown\"}").await;
-    mesh.operate(&["shift", "us"]).unwrap();
+    mesh.operate(&["regions", "evacuate", "us"]).unwrap();
     answers(port, "api.mesh.test", &[EU, AP]).await;
-    mesh.operate(&["return", "us"]).unwrap();
+    mesh.operate(&["regions", "resume", "us"]).unwrap();
     answers(port, "api.mesh.test", &[US, EU]).await;
 
     mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| mesh::kill(node.pid));
@@ -61,8 +61,8 @@ async fn an_edge_of_the_own_region_is_heard_and_one_in_the_wrong_region_is_not_t
     let [pki, out] =
         ["pki", "credentials/edge-eu2"].map(|dir| format!("{}/mesh/{dir}", mesh.dir().display()));
     let issue = [
-        "pki", "issue", "--role", "edge", "--region", "eu", "--node", "edge-eu2", "--dir", &pki, "--out",
-        &out,
+        "nodes", "pki", "issue", "--role", "edge", "--region", "eu", "--node", "edge-eu2", "--dir", &pki,
+        "--out", &out,
     ];
     assert!(mesh.portolan(&issue).status.success());
     mesh.reconfigure("ap", |text| text.replace("edge-ap", "edge-eu2"));

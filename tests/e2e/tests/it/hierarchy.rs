@@ -47,7 +47,7 @@ async fn every_level_pays_and_the_first_that_cannot_is_named() {
     let help = told["budgets"].as_array().unwrap().iter().find(|row| row["budget"] == "levels-help").unwrap();
     assert_eq!([&help["needed"], &help["free"], &help["held"]], [1, 0, 0], "{told}");
     assert_eq!([&help["said"]["limit"], &help["now"]["spent"], &help["now"]["limit"]], [2, 2, 2], "{told}");
-    let words = mesh.operate(&["explain-refusal", &request(&refused)]).unwrap();
+    let words = mesh.operate(&["explain", &request(&refused)]).unwrap();
     assert!(words.contains("levels-help: less remains than the request needed"), "{words}");
     assert_eq!(asking.by(Some("other")).await, "cheap", "other scenarios have no budget of their own");
 
@@ -66,21 +66,21 @@ async fn every_level_pays_and_the_first_that_cannot_is_named() {
     // A call that was made, and one that nobody made.
     let made = asking.call(None).await;
     assert_eq!(made.status, 200);
-    let unknown = mesh.operate(&["explain-refusal", &request(&made)]).unwrap_err();
+    let unknown = mesh.operate(&["explain", &request(&made)]).unwrap_err();
     assert!(unknown.contains("remembers"), "{unknown}");
 
     let leases: Value = serde_json::from_str(
-        &mesh.operate(&["leases", "--budget", "levels-key", "--all", "--json"]).unwrap(),
+        &mesh.operate(&["budgets", "leases", "--budget", "levels-key", "--all", "--json"]).unwrap(),
     )
     .unwrap();
     let edges: Vec<_> = leases["rows"].as_array().unwrap().iter().map(|row| row["edge"].clone()).collect();
     assert_eq!(edges, ["edge-eu"], "the only edge that was called: {leases}");
     assert_eq!(leases["rows"][0]["lives"], true, "{leases}");
-    assert!(mesh.operate(&["leases", "--all"]).unwrap().contains("levels-precious"));
+    assert!(mesh.operate(&["budgets", "leases", "--all"]).unwrap().contains("levels-precious"));
 
     let books: Value = until("receipts are applied", async || {
         let books: Value =
-            serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).unwrap()).unwrap();
+            serde_json::from_str(&mesh.operate(&["budgets", "ledger", "check", "--json"]).unwrap()).unwrap();
         let row = |name: &str| {
             books["rows"].as_array()?.iter().find(|row| row["name"] == name)?["receipts"].as_u64()
         };
@@ -115,7 +115,7 @@ async fn each_user_of_an_application_has_the_whole_limit() {
     }
     // Idle users are forgotten at the edge; what they spent is not.
     until("no edge holds credit of users", async || {
-        mesh.operate(&["leases", "--all", "--budget", "users-each"])
+        mesh.operate(&["budgets", "leases", "--all", "--budget", "users-each"])
             .ok()?
             .contains("no edge holds")
             .then_some(())
@@ -130,7 +130,7 @@ async fn each_user_of_an_application_has_the_whole_limit() {
     assert_eq!([asking.of(Some("ann")).await, asking.of(Some("bob")).await], [402, 402]);
     let whole = ["budgets", "correct", "users-each", "--credit", "1", "--reason", "an outage"];
     assert!(mesh.operate(&whole).unwrap_err().contains("name the user whose account to correct"));
-    let decided = mesh.operate(&["ledger", "decisions", "--json"]).unwrap();
+    let decided = mesh.operate(&["budgets", "ledger", "decisions", "--json"]).unwrap();
     assert!(decided.contains("an outage") && !decided.contains("ann"), "{decided}");
     assert_eq!([asking.of(None).await, asking.of(None).await, asking.of(None).await], [200, 200, 402]);
     let budgets: Value =
@@ -141,7 +141,7 @@ async fn each_user_of_an_application_has_the_whole_limit() {
         (&account["accounts"], &account["limit"], &account["scope"]),
         (&json!(4), &json!(3), &json!("each user of users/app"))
     );
-    let got = mesh.operate(&["get", "budgets", "users-each"]).unwrap();
+    let got = mesh.operate(&["config", "show", "budgets", "users-each"]).unwrap();
     assert!(got.contains("each"), "{got}");
 }
 
@@ -201,7 +201,7 @@ async fn a_soft_budget_warns_then_makes_calls_cheaper_then_refuses() {
 
     until("every call is in the books", async || {
         let books: Value =
-            serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).unwrap()).unwrap();
+            serde_json::from_str(&mesh.operate(&["budgets", "ledger", "check", "--json"]).unwrap()).unwrap();
         let row = books["rows"].as_array()?.iter().find(|row| row["name"] == "soft-calls")?;
         let paid = row["receipts"].as_u64()? + row["overrun"].as_u64()?;
         (paid == served && books["balanced"] == true).then_some(())
@@ -255,7 +255,7 @@ async fn a_providers_limits_are_held_over_all_edges() {
     assert_eq!((first.status.as_u16(), first.code()), (429, "rate_limited".to_owned()));
     assert!(said(first).contains("shared.requests_per_min"), "{}", said(first));
     assert!(first.headers.contains_key("retry-after"));
-    let got = mesh.operate(&["get", "providers", "shared"]).unwrap();
+    let got = mesh.operate(&["config", "show", "providers", "shared"]).unwrap();
     assert!(got.contains("requests_per_min") && got.contains("30"), "{got}");
     assert!(mesh.operate(&["budgets"]).unwrap().contains("shared.requests_per_min"));
 }
@@ -368,7 +368,7 @@ fn by(answer: &TestResponse) -> String {
 
 /// What operators are told of a refused call.
 fn explained(mesh: &Mesh, refused: &TestResponse) -> Value {
-    serde_json::from_str(&mesh.operate(&["explain-refusal", &request(refused), "--json"]).unwrap()).unwrap()
+    serde_json::from_str(&mesh.operate(&["explain", &request(refused), "--json"]).unwrap()).unwrap()
 }
 
 /// What the edge in Europe wrote of a call.

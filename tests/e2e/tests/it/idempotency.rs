@@ -84,7 +84,7 @@ async fn charged_once(mesh: &Mesh, request: &str) {
     let by_tenant = ["usage", "--json", "--by", "tenant", "--tenant", "once"];
     let cost = until("the charge", async || read(&by_tenant)?["rows"][0]["cost"].as_u64()).await;
     assert_eq!(cost, 10_000_000);
-    let found = until("the receipt", async || read(&["receipts", "--json", request])).await;
+    let found = until("the receipt", async || read(&["usage", "receipts", "--json", request])).await;
     assert_eq!(found["receipts"].as_array().unwrap().len(), 1, "{found}");
 }
 
@@ -128,7 +128,7 @@ async fn configure(mesh: &Mesh, server: &FaultyUpstream) -> String {
     );
     let path = mesh.dir().join("more.yaml");
     rewrite(&path, &more);
-    mesh.operate(&["apply", "-f", path.to_str().unwrap()]).unwrap();
+    mesh.operate(&["config", "apply", "-f", path.to_str().unwrap()]).unwrap();
     for region in REGIONS {
         until("the keys at an edge", async || {
             send(mesh, region, get("/v1/models", LENIENT)).await.status.is_success().then_some(())

@@ -8,13 +8,14 @@ use serde_json::Value;
 use tests::mesh::{Mesh, rewrite, text};
 use tests::until::until;
 
-const CREATE: [&str; 8] = ["tokens", "create", "--role", "edge", "--region", "eu", "--uses", "1"];
+const CREATE: [&str; 8] =
+    ["nodes", "join-tokens", "create", "--role", "edge", "--region", "eu", "--uses", "1"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_gives_one_node_its_identity_and_a_bad_one_changes_nothing() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let pki = mesh.dir().join("mesh/pki");
-    let delegate = ["pki", "delegate", "--dir", pki.to_str().unwrap()];
+    let delegate = ["nodes", "pki", "delegate", "--dir", pki.to_str().unwrap()];
     assert!(mesh.operate(&CREATE).unwrap_err().contains("portolan nodes pki delegate"));
     mesh.operate(&delegate).unwrap();
     assert!(mesh.operate(&delegate).unwrap().starts_with("no changes"));
@@ -33,8 +34,8 @@ async fn a_token_gives_one_node_its_identity_and_a_bad_one_changes_nothing() {
     assert!(join(&mesh, "no token", "new").1.contains("already holds"));
     assert_eq!(text(&mesh.dir().join("new/node.pem")), certificate);
     assert!(join(&mesh, &token, "second").1.contains("used up"));
-    assert!(mesh.operate(&["tokens", "list"]).unwrap().contains("1 of 1"));
-    mesh.operate(&["tokens", "revoke", token.trim()]).unwrap();
+    assert!(mesh.operate(&["nodes", "join-tokens", "list"]).unwrap().contains("1 of 1"));
+    mesh.operate(&["nodes", "join-tokens", "revoke", token.trim()]).unwrap();
     assert!(join(&mesh, &token, "second").1.contains("the token is unknown"));
     for node in &mesh.facts.nodes {
         assert!(!text(&node.log).contains(&token[14..62]), "{} logs the secret", node.name);
@@ -53,12 +54,13 @@ async fn a_token_gives_one_node_its_identity_and_a_bad_one_changes_nothing() {
 fn members_sign_for_admins_only(mesh: &Mesh) {
     let issue = |name: &str| {
         let dir = mesh.dir().join(name).join("signed");
-        mesh.operate(&["pki", "operator", name, "--days", "2", "--out", dir.to_str().unwrap()])
+        mesh.operate(&["nodes", "pki", "operator", name, "--days", "2", "--out", dir.to_str().unwrap()])
             .map(|_said| dir)
     };
     assert!(issue("bob").unwrap_err().contains("bob is revoked"));
-    let renew =
-        |dir: &Path| String::from_utf8_lossy(&mesh.run_as(dir, &["pki", "renew"]).stderr).into_owned();
+    let renew = |dir: &Path| {
+        String::from_utf8_lossy(&mesh.run_as(dir, &["nodes", "pki", "renew"]).stderr).into_owned()
+    };
     assert!(renew(&mesh.dir().join("bob")).contains("revoked"));
 
     mesh.operate(&["auth", "roles", "create", "admins", "--role", "admin", "--certificate", "carol"])
@@ -70,7 +72,7 @@ fn members_sign_for_admins_only(mesh: &Mesh) {
 
     let binding = mesh.dir().join("binding.yaml");
     rewrite(&binding, "role_bindings: [{name: viewers, role: viewer, certificates: [dave]}]");
-    mesh.operate(&["apply", "-f", binding.to_str().unwrap()]).unwrap();
+    mesh.operate(&["config", "apply", "-f", binding.to_str().unwrap()]).unwrap();
     assert!(renew(&issue("dave").unwrap()).contains("lacks the permission administer"));
 }
 
@@ -88,7 +90,7 @@ async fn a_context_outlives_its_only_address(mesh: &Mesh) {
     };
     let first = mesh.facts.admin.first().unwrap();
     let operator = mesh.facts.operator.to_str().unwrap();
-    assert!(succeeds(&["context", "add", "prod", "--admin", first, "--credentials", operator]));
+    assert!(succeeds(&["auth", "context", "add", "prod", "--admin", first, "--credentials", operator]));
     until("the context knows every member", async || {
         assert!(succeeds(&["auth", "status"]));
         let learned = tests::mesh::text_so_far(&mesh.dir().join("portolan/prod.members"));
@@ -106,6 +108,7 @@ async fn a_context_outlives_its_only_address(mesh: &Mesh) {
 async fn revokes_an_operator(mesh: &Mesh, pki: &Path) {
     let bob = mesh.dir().join("bob");
     let issue = [
+        "nodes",
         "pki",
         "issue",
         "--role",
@@ -131,14 +134,15 @@ async fn revokes_an_operator(mesh: &Mesh, pki: &Path) {
 /// Returns the exit code and all output.
 fn join(mesh: &Mesh, token: &str, node: &str) -> (i32, String) {
     let members: Value =
-        serde_json::from_str(&mesh.operate(&["members", "list", "--json"]).unwrap()).unwrap();
+        serde_json::from_str(&mesh.operate(&["nodes", "members", "list", "--json"]).unwrap()).unwrap();
     let central =
         members.pointer("/members/0/mesh").unwrap().as_str().unwrap().replace("127.0.0.1", "localhost");
     let file = mesh.dir().join("token");
     let out = mesh.dir().join(node);
     rewrite(&file, token);
     let paths = ["--token-file", file.to_str().unwrap(), "--out", out.to_str().unwrap()];
-    let output = mesh.portolan(&[&["join", "--central", &central, "--name", node][..], &paths].concat());
+    let output =
+        mesh.portolan(&[&["nodes", "join", "--central", &central, "--name", node][..], &paths].concat());
     (
         output.status.code().unwrap(),
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),

@@ -68,7 +68,7 @@ async fn no_call_fails_for_a_key_and_usage_tells_which_key_served() {
     let suspended = |row: &&Value| !row["suspended_ms"].is_null();
     assert!(keys.iter().filter(suspended).all(|row| row["key"] == "revoked"), "{keys:?}");
     assert!(keys.iter().any(|row| suspended(&row)), "{keys:?}");
-    let shown = [status, mesh.operate(&["status"]).unwrap(), mesh.operate(&["get"]).unwrap()];
+    let shown = [status, mesh.operate(&["status"]).unwrap(), mesh.operate(&["config", "show"]).unwrap()];
     assert!(shown.iter().all(|text| !text.contains("canary")), "{shown:?}");
 
     // A new credential of one key, the others' left out: it serves at once, and they still do.

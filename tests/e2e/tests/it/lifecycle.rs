@@ -56,7 +56,7 @@ async fn a_leader_that_is_told_to_stop_ends_what_it_relays_and_others_lead_and_r
     let (told, stream) = lives.stream("eu", "held-relayed").await;
     let relay = told["served_by"].as_str().unwrap().strip_prefix("relay:").unwrap();
     let mesh = &lives.mesh;
-    mesh.operate(&["members", "transfer", &lives.member(relay)["id"].to_string()]).unwrap();
+    mesh.operate(&["nodes", "members", "transfer", &lives.member(relay)["id"].to_string()]).unwrap();
     until("it leads", async || (lives.status()["leader"] == relay).then_some(())).await;
 
     mesh.terminate(relay);

@@ -30,11 +30,12 @@ async fn a_lost_edge_is_reserved_and_settles_when_it_comes_back() {
         until("both edges spend", async || (pay(&mesh, &story, region).await == 200).then_some(())).await;
         paid += 1;
     }
-    let refused = mesh.operate(&["leases", "lost", "edge-eu", "--reason", "a mistake"]).unwrap_err();
+    let refused =
+        mesh.operate(&["budgets", "leases", "lost", "edge-eu", "--reason", "a mistake"]).unwrap_err();
     assert!(refused.contains("is attached to"), "{refused}");
 
     mesh::kill(mesh.edge("eu").pid);
-    let lost = ["leases", "lost", "edge-eu", "--reason", "its machine burnt", "--id", "ticket-1"];
+    let lost = ["budgets", "leases", "lost", "edge-eu", "--reason", "its machine burnt", "--id", "ticket-1"];
     let told = until("central misses it", async || mesh.operate(&lost).ok()).await;
     assert!(told.contains("edge-eu is lost: reserved (decision ticket-1)"), "{told}");
     assert_eq!(mesh.operate(&lost).unwrap(), told, "asked again it is the same decision");
@@ -88,7 +89,8 @@ async fn corrected(mesh: &Mesh, paid: u64) {
         mesh.operate(&["budgets", "correct", "lost", "--credit", "5", "--reason", "too much"]).unwrap_err();
     assert!(beyond.contains("more than was spent"), "{beyond}");
     let books = until("every receipt is in the books", async || {
-        let books: Value = serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).ok()?).unwrap();
+        let books: Value =
+            serde_json::from_str(&mesh.operate(&["budgets", "ledger", "check", "--json"]).ok()?).unwrap();
         let row = books["rows"].as_array()?.iter().find(|row| row["name"] == "lost")?.clone();
         let charged = row["receipts"].as_u64()? + row["crash"].as_u64()?;
         (row["settling"] == 0 && charged >= paid * CENT).then_some(row)
@@ -96,13 +98,14 @@ async fn corrected(mesh: &Mesh, paid: u64) {
     .await;
     assert_eq!((&books["corrected"], &books["balanced"]), (&json!(-50_000_000), &json!(true)), "{books}");
     assert_eq!(books["overrun"], 0, "{books}");
-    let listed = mesh.operate(&["receipts", "--tenant", "lost", "--limit", "1000", "--json"]).unwrap();
+    let listed =
+        mesh.operate(&["usage", "receipts", "--tenant", "lost", "--limit", "1000", "--json"]).unwrap();
     let listed: Value = serde_json::from_str(&listed).unwrap();
     let crashes =
         listed["receipts"].as_array().unwrap().iter().filter(|one| one["values"]["kind"] == "crash");
     let charged: u64 = crashes.map(|one| one["charges"][0]["amount"].as_u64().unwrap()).sum();
     assert_eq!(books["crash"], charged, "receipts explain the crash charge: {listed}");
-    let decided = mesh.operate(&["ledger", "decisions"]).unwrap();
+    let decided = mesh.operate(&["budgets", "ledger", "decisions"]).unwrap();
     for part in ["its machine burnt", "ticket-1", "the provider's bill", "operator"] {
         assert!(decided.contains(part), "{decided}");
     }

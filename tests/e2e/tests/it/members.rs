@@ -33,13 +33,13 @@ async fn members_are_added_replaced_and_removed_while_writes_go_on() {
         .operate(&add_arguments("7", "central-seven", "us", &tests::mesh::nobody().to_string()))
         .unwrap_err();
     assert!(refused.contains("nothing was changed") && refused.contains("Check --mesh-address"), "{refused}");
-    let listed = mesh.operate(&["members", "transfer", "3"]).unwrap();
+    let listed = mesh.operate(&["nodes", "members", "transfer", "3"]).unwrap();
     let row = listed.lines().find(|line| line.contains("central-ap")).unwrap();
     assert!(row.contains("leader"), "the new leader leads by then: {listed}");
     assert!(!listed.contains("central-seven"), "{listed}");
 
     for leaves in ["4", "5"] {
-        mesh.operate(&["members", "remove", leaves]).unwrap();
+        mesh.operate(&["nodes", "members", "remove", leaves]).unwrap();
     }
     assert_eq!(voters(&mesh), [1, 3, 6]);
     writes_are_taken(&mesh, "three-members");
@@ -61,7 +61,7 @@ async fn members_are_added_replaced_and_removed_while_writes_go_on() {
     let back = add_arguments("5", "central-five", "ap", &five);
     let refused = mesh.operate(&back).unwrap_err();
     assert!(refused.contains("which was removed"), "{refused}");
-    let refused = mesh.operate(&["members", "remove", "9"]).unwrap_err();
+    let refused = mesh.operate(&["nodes", "members", "remove", "9"]).unwrap_err();
     assert!(refused.contains("there is no member 9"), "{refused}");
 }
 
@@ -73,11 +73,12 @@ fn add(mesh: &Mesh, id: &str, name: &str, region: &str, address: &str, more: &[&
 }
 
 fn add_arguments<'a>(id: &'a str, name: &'a str, region: &'a str, address: &'a str) -> [&'a str; 10] {
-    ["members", "add", "--id", id, "--name", name, "--region", region, "--mesh-address", address]
+    ["nodes", "members", "add", "--id", id, "--name", name, "--region", region, "--mesh-address", address]
 }
 
 fn voters(mesh: &Mesh) -> Vec<u64> {
-    let listed: Value = serde_json::from_str(&mesh.operate(&["members", "list", "--json"]).unwrap()).unwrap();
+    let listed: Value =
+        serde_json::from_str(&mesh.operate(&["nodes", "members", "list", "--json"]).unwrap()).unwrap();
     let members = listed["members"].as_array().unwrap();
     members
         .iter()
@@ -88,7 +89,7 @@ fn voters(mesh: &Mesh) -> Vec<u64> {
 
 fn writes_are_taken(mesh: &Mesh, name: &str) {
     TenantConfig::new(name).apply(mesh);
-    let got = mesh.operate(&["get", "tenants", name]).unwrap();
+    let got = mesh.operate(&["config", "show", "tenants", name]).unwrap();
     assert!(got.contains(name), "{got}");
 }
 

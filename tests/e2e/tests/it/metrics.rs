@@ -65,7 +65,8 @@ async fn a_budget_with_only_idle_credit_has_no_series() {
     );
     TenantConfig::new(TENANT).with(&config).apply(&mesh);
     until("idle credit", async || {
-        let ledger: Value = serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).ok()?).ok()?;
+        let ledger: Value =
+            serde_json::from_str(&mesh.operate(&["budgets", "ledger", "check", "--json"]).ok()?).ok()?;
         let unused = ledger["rows"].as_array()?.iter().find(|row| row["name"] == "unused")?;
         (unused["at_edges"].as_u64()? > 0).then_some(())
     })

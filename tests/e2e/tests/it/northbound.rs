@@ -43,7 +43,7 @@ async fn callers_of_other_apis_are_answered_in_theirs_from_everywhere() {
 
     for (id, output) in used {
         let found = until("a receipt", async || {
-            let told = mesh.operate(&["receipts", &id, "--json"]).ok()?;
+            let told = mesh.operate(&["usage", "receipts", &id, "--json"]).ok()?;
             let told: Value = serde_json::from_str(&told).ok()?;
             (!told["receipts"].as_array()?.is_empty()).then_some(told)
         })

@@ -34,7 +34,7 @@ fn keys_are_revoked_while_others_change_the_configuration() {
     let keys: String = keys.collect();
     TenantConfig::new("busy").apply(&mesh);
     let busy = file(&mesh, "keys.yaml", &format!("keys:\n{keys}"));
-    assert!(mesh.run(&["apply", "-f", &busy]).status.success());
+    assert!(mesh.run(&["config", "apply", "-f", &busy]).status.success());
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for writer in 0..2 {
@@ -44,7 +44,12 @@ fn keys_are_revoked_while_others_change_the_configuration() {
                 for limit in (1..).take_while(|_| !done.load(Ordering::Relaxed)) {
                     let text =
                         format!("tenants: [{{name: other-{writer}, limits: {{concurrency: {limit}}}}}]");
-                    drop(mesh.run(&["apply", "-f", &file(mesh, &format!("other-{writer}.yaml"), &text)]));
+                    drop(mesh.run(&[
+                        "config",
+                        "apply",
+                        "-f",
+                        &file(mesh, &format!("other-{writer}.yaml"), &text),
+                    ]));
                 }
             });
         }
@@ -64,24 +69,25 @@ fn keys_are_revoked_while_others_change_the_configuration() {
 fn a_plan_changes_nothing_and_an_apply_makes_an_epoch(mesh: &Mesh) {
     let before = epoch(mesh);
     let path = file(mesh, "acme.yaml", "tenants: [{name: acme}]\napps: [{tenant: acme, name: chat}]\n");
-    let planned = mesh.operate(&["plan", "-f", &path]).unwrap();
+    let planned = mesh.operate(&["config", "plan", "-f", &path]).unwrap();
     assert!(planned.contains("+ tenant acme") && planned.contains("2 to add, 0 to change"), "{planned}");
     assert_eq!(epoch(mesh), before, "a plan changes nothing");
 
-    let applied = mesh.operate(&["apply", "-f", &path, "--note", "hello acme"]).unwrap();
+    let applied = mesh.operate(&["config", "apply", "-f", &path, "--note", "hello acme"]).unwrap();
     assert!(applied.contains(&format!("epoch {} is now active", before + 1)), "{applied}");
-    let again = mesh.operate(&["apply", "-f", &path]).unwrap();
+    let again = mesh.operate(&["config", "apply", "-f", &path]).unwrap();
     assert_eq!(again, format!("Nothing to change; the configuration stays at epoch {}.\n", before + 1));
-    let stale = mesh.run(&["apply", "-f", &file(mesh, "x.yaml", "tenants: [{name: x}]"), "--base", "1"]);
+    let stale =
+        mesh.run(&["config", "apply", "-f", &file(mesh, "x.yaml", "tenants: [{name: x}]"), "--base", "1"]);
     assert_eq!(stale.status.code(), Some(5), "{}", said(&stale));
     assert!(said(&stale).contains("planned on epoch 1"), "{}", said(&stale));
 
-    let got = mesh.operate(&["get", "tenants", "acme"]).unwrap();
-    let again = mesh.operate(&["plan", "-f", &file(mesh, "got.yaml", &got)]).unwrap();
+    let got = mesh.operate(&["config", "show", "tenants", "acme"]).unwrap();
+    let again = mesh.operate(&["config", "plan", "-f", &file(mesh, "got.yaml", &got)]).unwrap();
     assert!(again.starts_with("Nothing to change"), "what `get` writes, `apply` reads: {again}");
     assert_eq!(in_force(mesh, &["tenant", "acme"])["tenants"][0]["name"], "acme");
-    assert_eq!(mesh.run(&["get", "tenants", "nobody"]).status.code(), Some(5));
-    assert_eq!(mesh.run(&["get", "unicorns"]).status.code(), Some(3));
+    assert_eq!(mesh.run(&["config", "show", "tenants", "nobody"]).status.code(), Some(5));
+    assert_eq!(mesh.run(&["config", "show", "unicorns"]).status.code(), Some(3));
     assert_eq!(mesh.run(&["budgets", "--budget", "nobody"]).status.code(), Some(5));
     let budgets: Value = serde_json::from_str(&mesh.operate(&["budgets", "--json"]).unwrap()).unwrap();
     let budget = budgets["budgets"][0]["budget"].as_str().unwrap();
@@ -94,7 +100,7 @@ fn a_file_that_cannot_be_applied_is_refused_whole_with_its_place(mesh: &Mesh) {
     let text = "tenants:\n  - {name: fine}\n  - {name: bad, limits: {concurrency: many}}\n";
     let path = file(mesh, "bad.yaml", text);
     for command in ["apply", "plan"] {
-        let refused = mesh.run(&[command, "-f", &path]);
+        let refused = mesh.run(&["config", command, "-f", &path]);
         assert_eq!(refused.status.code(), Some(3), "{}", said(&refused));
         let place = format!("{path}:3:39: tenants[1].limits.concurrency: ");
         assert!(said(&refused).contains(&place), "{place} is not in {}", said(&refused));
@@ -104,10 +110,10 @@ fn a_file_that_cannot_be_applied_is_refused_whole_with_its_place(mesh: &Mesh) {
     for path in [&absent, &gone] {
         std::fs::remove_file(path).unwrap();
     }
-    let missing = mesh.run(&["apply", "-f", &absent, "-f", &gone]);
+    let missing = mesh.run(&["config", "apply", "-f", &absent, "-f", &gone]);
     assert!(said(&missing).contains(&absent) && said(&missing).contains(&gone), "{}", said(&missing));
     let dangling = file(mesh, "dangling.yaml", "models: [{name: m, provider: nobody}]");
-    let refused = mesh.run(&["apply", "-f", &dangling]);
+    let refused = mesh.run(&["config", "apply", "-f", &dangling]);
     assert_eq!(refused.status.code(), Some(3), "{}", said(&refused));
     assert!(said(&refused).contains("no provider \"nobody\""), "{}", said(&refused));
     assert_eq!((epoch(mesh), in_force(mesh, &[])), before, "nothing was changed");
@@ -117,18 +123,19 @@ fn a_rollback_is_a_new_epoch_with_the_content_of_an_old_one(mesh: &Mesh) {
     let before = epoch(mesh);
     let content = in_force(mesh, &[]);
     let path = file(mesh, "brief.yaml", "tenants: [{name: brief}]");
-    mesh.operate(&["apply", "-f", &path, "--note", "for a moment"]).unwrap();
+    mesh.operate(&["config", "apply", "-f", &path, "--note", "for a moment"]).unwrap();
     assert_ne!(in_force(mesh, &[]), content);
-    let back = mesh.operate(&["rollback", &before.to_string()]).unwrap();
+    let back = mesh.operate(&["config", "rollback", &before.to_string()]).unwrap();
     assert!(back.contains(&format!("epoch {} is now active", before + 2)), "{back}");
     assert_eq!(in_force(mesh, &[]), content);
 
-    let epochs: Value = serde_json::from_str(&mesh.operate(&["epochs", "--json"]).unwrap()).unwrap();
+    let epochs: Value =
+        serde_json::from_str(&mesh.operate(&["config", "history", "--json"]).unwrap()).unwrap();
     let told: Vec<_> = epochs.as_array().unwrap().iter().take(2).collect();
     assert_eq!((&told[0]["epoch"], &told[0]["by"]), (&json!(before + 2), &json!("operator")));
     assert_eq!((&told[1]["epoch"], &told[1]["note"]), (&json!(before + 1), &json!("for a moment")));
-    assert!(mesh.operate(&["epochs"]).unwrap().contains("for a moment"));
-    let unknown = mesh.run(&["rollback", "9999"]);
+    assert!(mesh.operate(&["config", "history"]).unwrap().contains("for a moment"));
+    let unknown = mesh.run(&["config", "rollback", "9999"]);
     assert_eq!(unknown.status.code(), Some(5), "{}", said(&unknown));
 }
 
@@ -186,7 +193,7 @@ async fn the_status_tells_what_tokenizers_edges_lack(mesh: &Mesh) {
         let model = format!(
             "models: [{{name: counted, context: 8192, output_cap: {cap}, tokenizer: {tokenizer}, provider: demo}}]"
         );
-        mesh.operate(&["apply", "-f", &file(mesh, "counted.yaml", &model)]).unwrap();
+        mesh.operate(&["config", "apply", "-f", &file(mesh, "counted.yaml", &model)]).unwrap();
     };
     let lacking = async |what: &str, edges: usize| {
         until(what, async || {
@@ -238,9 +245,9 @@ async fn what_was_used_is_told(mesh: &Mesh) {
 
 fn a_level_is_raised_only_as_far_as_every_node_knows(mesh: &Mesh) {
     let level = wire::LEVEL.to_string();
-    let told = mesh.operate(&["level", &level]).unwrap();
+    let told = mesh.operate(&["nodes", "level", &level]).unwrap();
     assert!(told.contains(&format!("the mesh uses level {level}")), "{told}");
-    let refused = mesh.run(&["level", "999"]);
+    let refused = mesh.run(&["nodes", "level", "999"]);
     assert_eq!(refused.status.code(), Some(5), "{}", said(&refused));
     assert!(said(&refused).contains("knows only level"), "{}", said(&refused));
 }
@@ -252,7 +259,7 @@ fn epoch(mesh: &Mesh) -> u64 {
 
 /// What `get` tells.
 fn in_force(mesh: &Mesh, what: &[&str]) -> Value {
-    let arguments: Vec<&str> = ["get"].iter().chain(what).chain(&["--json"]).copied().collect();
+    let arguments: Vec<&str> = ["config", "show"].iter().chain(what).chain(&["--json"]).copied().collect();
     serde_json::from_str(&mesh.operate(&arguments).unwrap()).unwrap()
 }
 

@@ -125,13 +125,14 @@ async fn send(mesh: &Mesh, story: &TenantConfig, model: &str) -> TestResponse {
 }
 
 fn settled(mesh: &Mesh, budget: &str) -> u64 {
-    let books: Value = serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).unwrap()).unwrap();
+    let books: Value =
+        serde_json::from_str(&mesh.operate(&["budgets", "ledger", "check", "--json"]).unwrap()).unwrap();
     let row = books["rows"].as_array().unwrap().iter().find(|row| row["name"] == budget).unwrap();
     assert_eq!(row["overrun"], 0, "{row}");
     row["receipts"].as_u64().unwrap()
 }
 
 fn receipts(mesh: &Mesh, chosen: &[&str]) -> Vec<Value> {
-    let listed = mesh.operate(&[&["receipts", "--json"], chosen].concat()).unwrap();
+    let listed = mesh.operate(&[&["usage", "receipts", "--json"], chosen].concat()).unwrap();
     serde_json::from_str::<Value>(&listed).unwrap()["receipts"].as_array().unwrap().clone()
 }

@@ -25,8 +25,8 @@ fn start() -> Mesh {
 async fn apply(mesh: &Mesh, yaml: &str) {
     let file = mesh.dir().join("regions.yaml");
     mesh::rewrite(&file, yaml);
-    mesh.operate(&["apply", "-f", file.to_str().unwrap()]).unwrap();
-    let epoch = shown(mesh, "epochs", |_| true).await[0]["epoch"].as_u64().unwrap();
+    mesh.operate(&["config", "apply", "-f", file.to_str().unwrap()]).unwrap();
+    let epoch = shown(mesh, "config history", |_| true).await[0]["epoch"].as_u64().unwrap();
     shown(mesh, "status", |status| {
         status["edges"].as_array().unwrap().iter().all(|edge| edge["epoch"].as_u64() >= Some(epoch))
     })

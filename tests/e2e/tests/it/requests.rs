@@ -32,7 +32,7 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     let metrics = mesh.client().send(&mesh.plain("ap"), get("/metrics", "")).await.unwrap();
     assert!(metrics.text().contains("portolan_geo_requests_total{country=\"JP\"}"));
     let ids = |mesh: &Mesh, terms: &[&str]| -> Vec<String> {
-        let found = report(mesh, &[&["requests", "search", "tenant:acme"], terms].concat());
+        let found = report(mesh, &[&["requests", "list", "tenant:acme"], terms].concat());
         found["requests"]
             .as_array()
             .unwrap()
@@ -49,13 +49,13 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     }
 
     let shown = until("the receipt has arrived", async || {
-        Some(report(&mesh, &["requests", "show", &far])).filter(|shown| shown["receipts"] != json!([]))
+        Some(report(&mesh, &["explain", &far])).filter(|shown| shown["receipts"] != json!([]))
     })
     .await;
     assert!(shown["summary"].as_str().unwrap().starts_with("Served in eu"), "{shown}");
     assert_eq!(shown["timeline"]["attempts"][0]["hops"][0]["node"], "edge-eu", "{shown}");
     assert!(!shown.to_string().contains(PROMPT));
-    assert_eq!(report(&mesh, &["requests", "show", &refused])["refusal"]["code"], "model_not_found");
+    assert_eq!(report(&mesh, &["explain", &refused])["refusal"]["code"], "model_not_found");
 
     // A killed edge loses the records that it has only buffered.
     until("the refusal is on disk", async || {
@@ -68,14 +68,14 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     })
     .await;
     mesh::kill(mesh.edge("ap").pid);
-    assert_eq!(report(&mesh, &["requests", "search"])["unresponsive"], json!(["edge-ap"]));
+    assert_eq!(report(&mesh, &["requests", "list"])["unresponsive"], json!(["edge-ap"]));
     assert_eq!(
         ids(&mesh, &["edge:edge-ap", "served_by:peer", "status:2xx", "--since", "30d"]),
         [far.as_str()]
     );
     mesh.restart("edge-ap");
     let forgotten = until("the edge answers again", async || {
-        Some(report(&mesh, &["requests", "show", &far])).filter(|shown| shown["unresponsive"] == json!([]))
+        Some(report(&mesh, &["explain", &far])).filter(|shown| shown["unresponsive"] == json!([]))
     })
     .await;
     assert_eq!((&forgotten["source"], &forgotten["request"]["input"]), (&json!("receipt"), &json!(7)));
@@ -89,7 +89,7 @@ async fn a_capture_records_one_tenant_at_edges_and_the_relay_and_is_audited() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let (_upstream, key) = configure(&mesh).await;
     served(&mesh, "eu", &key, "near").await;
-    let started = report(&mesh, &["capture", "start", "acme", "--reason", "ticket 7"]);
+    let started = report(&mesh, &["requests", "capture", "start", "acme", "--reason", "ticket 7"]);
     assert_eq!(started["capture"]["nodes"].as_array().unwrap().len(), mesh.facts.nodes.len(), "{started}");
     let id = started["capture"]["id"].as_str().unwrap();
 
@@ -97,19 +97,22 @@ async fn a_capture_records_one_tenant_at_edges_and_the_relay_and_is_audited() {
     let local = served(&mesh, "eu", &key, "near").await;
     let relayed = served(&mesh, "us", &key, "provided").await;
     let summaries = until("both exchanges have ended", async || {
-        report(&mesh, &["capture", "show", id])["summaries"].as_array().cloned().filter(|all| all.len() >= 2)
+        report(&mesh, &["requests", "capture", "show", id])["summaries"]
+            .as_array()
+            .cloned()
+            .filter(|all| all.len() >= 2)
     })
     .await;
     let requests: Vec<_> = summaries.iter().map(|summary| summary["request"].as_str().unwrap()).collect();
     assert_eq!(requests, [local.as_str(), relayed.as_str()]);
     assert!(summaries[1]["node"].as_str().unwrap().starts_with("central-"), "{summaries:?}");
 
-    let text = mesh.operate(&["capture", "show", id, &relayed]).unwrap();
+    let text = mesh.operate(&["requests", "capture", "show", id, &relayed]).unwrap();
     assert!(text.contains(PROMPT) && text.contains(ANSWER), "{text}");
     assert!(text.contains("> authorization: [redacted]") && !text.contains("sk-provider"), "{text}");
 
-    mesh.operate(&["capture", "stop", id, "--delete"]).unwrap();
-    assert_eq!(report(&mesh, &["capture", "list"])["captures"], json!([]));
+    mesh.operate(&["requests", "capture", "stop", id, "--delete"]).unwrap();
+    assert_eq!(report(&mesh, &["requests", "capture", "list"])["captures"], json!([]));
     let audit = mesh.operate(&["audit", "list", "--json"]).unwrap();
     assert!(["capture.start", "ticket 7", "capture.read"].iter().all(|part| audit.contains(part)), "{audit}");
 }

@@ -61,7 +61,8 @@ async fn rotate_all(mesh: &Mesh, how: &[&str], times: usize) {
 
 fn rotate(mesh: &Mesh, how: &[&str]) {
     let authority = mesh.dir().join("mesh/pki");
-    let rotated = mesh.portolan(&[&["pki", "rotate", "--dir", authority.to_str().unwrap()], how].concat());
+    let rotated =
+        mesh.portolan(&[&["nodes", "pki", "rotate", "--dir", authority.to_str().unwrap()], how].concat());
     assert!(rotated.status.success(), "{rotated:?}");
 }
 

@@ -51,7 +51,7 @@ async fn limits_and_cached_responses_hold_for_their_scope() {
     })
     .await;
 
-    mesh.operate(&["limits", "--default", "edge"]).unwrap();
+    mesh.operate(&["nodes", "limits", "--default", "edge"]).unwrap();
     until("doctor reports the new default", async || {
         String::from_utf8(mesh.run(&["doctor"]).stdout)
             .unwrap()

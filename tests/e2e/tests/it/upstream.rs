@@ -83,7 +83,7 @@ struct KeyedDemoServer {
 impl KeyedDemoServer {
     fn start(name: &str) -> Self {
         let mut process = Command::new(BINARY)
-            .args(["demo", "--listen", "127.0.0.1:0", "--name", name, "--key", KEY])
+            .args(["nodes", "demo", "--listen", "127.0.0.1:0", "--name", name, "--key", KEY])
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();

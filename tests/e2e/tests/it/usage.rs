@@ -63,7 +63,7 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
             by_region["rows"].as_array().unwrap().iter().map(|row| row["cost"].as_u64().unwrap()).sum();
         assert_eq!(regions, spent, "{by_region}");
         for id in [ids.first().unwrap(), ids.last().unwrap()] {
-            let found = run_command(&mesh, &admin, &["receipts", id]).unwrap();
+            let found = run_command(&mesh, &admin, &["usage", "receipts", id]).unwrap();
             assert_eq!(found["receipts"].as_array().unwrap().len(), 1, "{found}");
             assert_eq!(found["receipts"][0]["values"]["key"], "billed-key", "{found}");
         }
@@ -71,7 +71,7 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
             run_command(&mesh, &admin, &["usage", "--by", "scenario", "--tenant", "billed"]).unwrap();
         let of_ann = run_command(&mesh, &admin, &["usage", "--user", "ann", "--since", "1d"]).unwrap();
         let receipts_of_ann =
-            run_command(&mesh, &admin, &["receipts", "--user", "ann", "--since", "1d"]).unwrap();
+            run_command(&mesh, &admin, &["usage", "receipts", "--user", "ann", "--since", "1d"]).unwrap();
         assert_eq!(of_scenarios["rows"][1]["values"]["scenario"], "support", "{of_scenarios}");
         assert_eq!(of_scenarios["rows"][1]["calls"], of_ann["rows"][0]["calls"], "{of_scenarios} {of_ann}");
         let receipts_of_ann = receipts_of_ann["receipts"].as_array().unwrap();
@@ -79,7 +79,8 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
         assert_eq!((cost > 0, &of_ann["rows"][0]["cost"]), (true, &json!(cost)), "{of_ann}");
         assert_eq!(of_ann["kept_from"], json!(null), "{of_ann}");
         let listed =
-            run_command(&mesh, &admin, &["receipts", "--tenant", "billed", "--since", "1d"]).unwrap();
+            run_command(&mesh, &admin, &["usage", "receipts", "--tenant", "billed", "--since", "1d"])
+                .unwrap();
         let listed = listed["receipts"].as_array().unwrap();
         assert!(listed.len() >= ids.len());
         assert_eq!(listed.iter().map(|one| one["cost"].as_u64().unwrap()).sum::<u64>(), spent);
@@ -105,7 +106,7 @@ fn check_formats_and_filters(mesh: &Mesh, spent: u64) {
     assert_eq!(rows.iter().map(|row| row["cost"].as_u64().unwrap()).sum::<u64>(), spent);
     let last = &rows.last().unwrap()["values"];
     assert!(last["month"].as_str().unwrap().ends_with("-01T00:00:00Z"), "{by_user}");
-    let receipts = |filter: &[&str]| mesh.operate(&[&["receipts"], filter].concat());
+    let receipts = |filter: &[&str]| mesh.operate(&[&["usage", "receipts"], filter].concat());
     assert_eq!(receipts(&["--user-hash", last["user"].as_str().unwrap()]), receipts(&["--user", "ann"]));
     for command in ["usage", "receipts"] {
         let mistyped = mesh.operate(&[command, "--tenant", "biled"]).unwrap_err();
@@ -145,7 +146,7 @@ async fn a_providers_bill_is_checked_line_by_line() {
     let check = |lines: &[String]| {
         let file = mesh.dir().join("bill.csv");
         std::fs::write(&file, format!("{HEADING}\n{}\n", lines.join("\n"))).unwrap();
-        let asked = ["bills", "check", file.to_str().unwrap(), "--provider", "seller", "--json"];
+        let asked = ["usage", "bills", "check", file.to_str().unwrap(), "--provider", "seller", "--json"];
         let output = mesh.run(&asked);
         let told = String::from_utf8_lossy(&output.stderr).into_owned();
         (output.status.code(), serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default(), told)
@@ -160,7 +161,8 @@ async fn a_providers_bill_is_checked_line_by_line() {
     let file = mesh.dir().join("bill.csv");
     let since = "--since=1971-01-01";
     let until = "--until=9000-01-01";
-    mesh.operate(&["bills", "check", file.to_str().unwrap(), "--provider=seller", since, until]).unwrap();
+    mesh.operate(&["usage", "bills", "check", file.to_str().unwrap(), "--provider=seller", since, until])
+        .unwrap();
 
     // One line too dear, one model forgotten, and one that nobody called.
     let days: BTreeSet<&str> = honest.iter().map(|line| line.split(',').next().unwrap()).collect();
@@ -252,7 +254,8 @@ async fn call(client: &TestClient, url: &str, key: &str, n: usize) -> String {
 
 /// What the ledger says was spent, once all credit is back.
 fn settled(mesh: &Mesh) -> Option<u64> {
-    let report: Value = serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).ok()?).ok()?;
+    let report: Value =
+        serde_json::from_str(&mesh.operate(&["budgets", "ledger", "check", "--json"]).ok()?).ok()?;
     assert_eq!(report["balanced"], true, "{report}");
     let row = report["rows"].as_array()?.iter().find(|row| row["name"] == "billed")?;
     let is_settled = row["at_edges"] == 0 && row["settling"] == 0;

@@ -11,7 +11,7 @@ fn a_conflict_is_reported_and_revokes_and_ends_with_its_cause() {
         "more.yaml",
         "budgets: [{name: pin, owner: api, key: second, unit: usd, window: day, limit: 1}]",
     );
-    site.json("apply -f more.yaml --json --mesh data");
+    site.json("config apply -f more.yaml --json --mesh data");
     drop(gateway);
 
     site.configure(&[("first", KEY), ("new", APPLIED_KEY)]);
@@ -25,7 +25,7 @@ fn a_conflict_is_reported_and_revokes_and_ends_with_its_cause() {
         let is_named = String::from_utf8_lossy(&checked.stdout).contains("budget pin");
         assert!(checked.status.code() == Some(6) && is_named, "{checked:?}");
     }
-    site.json("delete budget pin --yes --json --mesh data");
+    site.json("config delete budget pin --yes --json --mesh data");
     until(|| site.info()["reload_error"].is_null());
     assert_eq!(site.key_names(), ["first", "new"]);
 }

@@ -18,7 +18,7 @@ fn a_gateway_renames_its_region_with_its_keys_replicas_and_spending() {
         "more.yaml",
         &json!({"models": [{"name": "own", "context": 4096, "replicas": [replica]}]}).to_string(),
     );
-    site.json("apply -f more.yaml --json --mesh data");
+    site.json("config apply -f more.yaml --json --mesh data");
     assert_eq!(chat(&gateway.url, KEY, "hi").0, 200);
     let key = || fs::read(site.path("data/credentials/edge/node.key")).unwrap();
     let first_key = key();
@@ -28,7 +28,7 @@ fn a_gateway_renames_its_region_with_its_keys_replicas_and_spending() {
         let status = site.json("status --json --mesh data");
         assert_eq!([&status["members"][0]["region"], &status["edges"][0]["region"]], [region; 2]);
         assert_eq!(
-            site.json("get model own --json --mesh data")
+            site.json("config show model own --json --mesh data")
                 .to_string()
                 .matches(&format!("\"{region}\""))
                 .count(),
@@ -52,7 +52,7 @@ fn a_gateway_renames_its_region_with_its_keys_replicas_and_spending() {
     }
     let _gateway = site.serve("");
     assert_eq!(site.spent(), 4 * CALL_COST);
-    assert_eq!(site.json("ledger check --json --mesh data")["balanced"], true);
+    assert_eq!(site.json("budgets ledger check --json --mesh data")["balanced"], true);
     assert_eq!(key(), first_key);
 }
 

@@ -187,14 +187,14 @@ impl World {
         for ended in dropped.flat_map(|one| one.minted.iter().chain([&one.key])).chain(&self.replaced) {
             assert!(matches!(status(ended), 401 | 403), "{ended} still works");
         }
-        let tenants = self.site.json("get tenants --json --mesh data");
+        let tenants = self.site.json("config show tenants --json --mesh data");
         for (at, customer) in self.customers.iter_mut().enumerate().filter(|(_at, one)| !one.is_deleted) {
             let exists =
                 tenants["tenants"].as_array().unwrap().iter().any(|one| one["name"] == customer.name);
             customer.is_deleted = !exists && !customer.is_in_file;
             if exists && customer.token.is_none() {
                 let create = format!(
-                    "admin-tokens create t{at} --role admin --tenant {} --json --mesh data",
+                    "auth tokens create t{at} --role admin --tenant {} --json --mesh data",
                     customer.name
                 );
                 customer.token = self.site.json(&create)["secret"].as_str().map(str::to_owned);
@@ -221,11 +221,11 @@ impl World {
             (format!("keys create k{number} --tenant {name} --app a"), true),
             (format!("keys create k{number} --tenant {name} --app a --model spare"), true),
             (format!("keys create {} --tenant {name} --app a", TENANTS[number % TENANTS.len()]), true),
-            ("apply -f tenant.yaml".to_owned(), true),
-            (format!("set app {name}/a limits.concurrency=20"), true),
-            (format!("set app {name}/a limits.concurrency=99"), false),
-            (format!("set app {name}/a owner=api"), false),
-            (format!("delete key {name} --yes"), false),
+            ("config apply -f tenant.yaml".to_owned(), true),
+            (format!("config edit app {name}/a limits.concurrency=20"), true),
+            (format!("config edit app {name}/a limits.concurrency=99"), false),
+            (format!("config edit app {name}/a owner=api"), false),
+            (format!("config delete key {name} --yes"), false),
         ];
         let (line, is_allowed) = &changes[self.draw(changes.len())];
         let output = self.run_as_admin(&token, line);
@@ -246,19 +246,19 @@ impl World {
         self.site.write("operator.yaml", &file);
         self.steps.push(format!(
             "operator: {file}: {}",
-            self.site.run("apply -f operator.yaml --mesh data").status
+            self.site.run("config apply -f operator.yaml --mesh data").status
         ));
     }
 
     /// Deletes every object of the API, after which the file must apply.
     fn end_conflicts(&mut self) {
         self.steps.push("operator: delete the API's objects".to_owned());
-        let all = self.site.json("get --json --mesh data");
+        let all = self.site.json("config show --json --mesh data");
         for kind in ["budgets", "keys", "routes"] {
             let own = all[kind].as_array().into_iter().flatten().filter(|object| object["owner"] == "api");
             let names: Vec<_> = own.filter_map(|object| object["name"].as_str()).collect();
             if !names.is_empty() {
-                self.site.json(&format!("delete {kind} {} --yes --json --mesh data", names.join(" ")));
+                self.site.json(&format!("config delete {kind} {} --yes --json --mesh data", names.join(" ")));
             }
         }
         self.load(None);
@@ -329,7 +329,7 @@ impl World {
                 .map(|path| exchange(&self.gateway.url, &format!("GET {path}"), &reader.key, "", ""))
                 .collect();
             if let Some(token) = &reader.token {
-                let log = self.run_as_admin(token, &format!("content show {}", reader.name));
+                let log = self.run_as_admin(token, &format!("requests content show {}", reader.name));
                 seen.push_str(&String::from_utf8_lossy(&log.stdout));
             }
             let forbidden = (0..self.customers.len()).filter(|other| *other != at || !reader.is_in_file);

@@ -15,11 +15,11 @@ fn a_restart_keeps_edits_and_the_consoles_port_and_follows_the_environment() {
     assert_eq!(ask(&gateway), 200, "{first}");
     site.json("budgets edit monthly --limit 77 --json");
     assert_eq!(
-        site.json("teams create Équipe --budget 5 --key ann@example.com --json")["key"]["tenant"],
+        site.json("tenants create Équipe --budget 5 --key ann@example.com --json")["key"]["tenant"],
         "equipe"
     );
     site.json("keys delete ann@example.com --json");
-    site.json("teams delete Équipe --json");
+    site.json("tenants delete Équipe --json");
     drop(gateway);
 
     site.write("portolan.yaml", "tenants: [{name: filed}]");
@@ -58,7 +58,7 @@ fn an_optional_file_replaces_the_setup_unless_it_is_absent() {
 fn a_token_finds_the_local_gateway_and_never_falls_back_to_its_certificate() {
     let site = Site::new();
     let _gateway = start(&site, &site.provider);
-    let created = site.json("admin-tokens create job --role viewer --json");
+    let created = site.json("auth tokens create job --role viewer --json");
     let token = created["secret"].as_str().unwrap();
     let run = |token: &str, line: &str| site.command(line).env("PORTOLAN_TOKEN", token).output().unwrap();
     assert!(run(token, "keys list").status.success());

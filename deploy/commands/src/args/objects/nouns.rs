@@ -6,7 +6,7 @@ use super::FlagEffect::{
     self, ApplyTo, AuthScheme, Credential, Extra, Field, GuardrailRules, Items, ReplicaBound, Replicas,
     RoutingRules,
 };
-use super::{Flag, Noun};
+use super::{Declared, Flag, Noun};
 
 /// An option whose `value_name` ends in `,…` takes a list.
 const fn flag(long: &'static str, value_name: &'static str, effect: FlagEffect, help: &'static str) -> Flag {
@@ -31,12 +31,28 @@ const TOKEN_RATE: Flag = flag("tokens-per-min", "N", Field("limits.tokens_per_mi
 const STRATEGY: Flag =
     flag("strategy", "NAME", Field("strategy"), "Order of the models, such as cheapest or fastest");
 
-pub(crate) static NOUNS: [Noun; 16] = [
-    Noun {
+/// Declares a type for each noun, which names it in the tree of commands.
+macro_rules! nouns {
+    ($($name:ident = $noun:expr,)+) => {
+        $(
+            #[derive(Debug)]
+            pub(crate) struct $name;
+
+            impl Declared for $name {
+                const NOUN: &Noun = &$noun;
+            }
+        )+
+
+        #[cfg(test)]
+        pub(crate) const ALL: &[&Noun] = &[$($name::NOUN),+];
+    };
+}
+
+nouns! {
+    Providers = Noun {
         path: &["providers"],
         kind: Kind::Provider,
         one: "a provider",
-        about: "Add hosted providers, such as OpenAI or Anthropic, with their models",
         own_verbs: &[],
         columns: &["name", "dialect", "base_url", "region"],
         flags: &[
@@ -49,11 +65,10 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["anthropic", "--key-env ANTHROPIC_API_KEY", "--key-file new.key"],
     },
-    Noun {
+    Models = Noun {
         path: &["models"],
         kind: Kind::Model,
         one: "a model",
-        about: "Add, price and verify hosted models and those of your own servers",
         own_verbs: &[],
         columns: &["name", "provider", "replicas.url", "context", "price.input", "price.output"],
         flags: &[
@@ -92,11 +107,10 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["llama3.2", "--preset ollama --url http://127.0.0.1:11434", "--output-cap 4096"],
     },
-    Noun {
+    Routes = Noun {
         path: &["routes"],
         kind: Kind::Route,
         one: "a route",
-        about: "Give models fallbacks, routing rules and canary rollouts",
         own_verbs: &[],
         columns: &["name", "targets", "strategy", "rules"],
         flags: &[
@@ -112,11 +126,10 @@ pub(crate) static NOUNS: [Noun; 16] = [
             "--strategy cheapest",
         ],
     },
-    Noun {
+    Guardrails = Noun {
         path: &["guardrails"],
         kind: Kind::Guardrail,
         one: "a guardrail",
-        about: "Mask or block personal data, secrets and words",
         own_verbs: &[],
         columns: &["name", "stages", "mode", "rules"],
         flags: &[
@@ -138,11 +151,10 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["pii", "--mask email,card --tenant main --test 'Write to ann@example.com'", "mode=observe"],
     },
-    Noun {
+    Mcp = Noun {
         path: &["mcp"],
         kind: Kind::Model,
         one: "an MCP server",
-        about: "Add MCP servers, and approve their tools",
         own_verbs: &[],
         columns: &["name", "provider", "replicas.url"],
         flags: &[
@@ -155,11 +167,10 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["wiki", "--url http://127.0.0.1:3001/mcp --tenant main --approve", "--tenant research"],
     },
-    Noun {
+    Tenants = Noun {
         path: &["tenants"],
         kind: Kind::Tenant,
         one: "a tenant",
-        about: "Give a team or customer a key, a budget and limits (also: teams)",
         own_verbs: &[],
         columns: &["name", "display_name", "models", "guardrails", "limits"],
         flags: &[
@@ -183,11 +194,10 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["research", "--budget 500", "--requests-per-min 600 --log-content local"],
     },
-    Noun {
+    Keys = Noun {
         path: &["keys"],
         kind: Kind::Key,
         one: "a key",
-        about: "Create, pause, rotate and revoke the API keys of clients",
         own_verbs: &["list", "create"],
         columns: &[],
         flags: &[
@@ -202,11 +212,10 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["ci", "", "--model gpt-5-mini --requests-per-min 60"],
     },
-    Noun {
+    Budgets = Noun {
         path: &["budgets"],
         kind: Kind::Budget,
         one: "a budget",
-        about: "Limit spending, and see what remains",
         own_verbs: &["list"],
         columns: &[],
         flags: &[
@@ -226,41 +235,37 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["daily", "--tenant main --limit 10 --window day", "--limit 20"],
     },
-    Noun {
+    Regions = Noun {
         path: &["regions"],
         kind: Kind::Region,
         one: "a region on the console's map",
-        about: "See the health of regions, and move traffic between them",
         own_verbs: &["list"],
         columns: &[],
         flags: &[],
         example: ["eu", "'at=[50.1, 8.7]'", "'at=[48.9, 2.4]'"],
     },
-    Noun {
+    Groups = Noun {
         path: &["models", "groups"],
         kind: Kind::Group,
         one: "a group",
-        about: "Offer several models under one name",
         own_verbs: &[],
         columns: &["name", "models", "strategy"],
         flags: &[flag("model", NAMES, Items("models"), "Its models"), STRATEGY],
         example: ["small", "--model gpt-5-mini,claude-haiku-4-5", "--strategy fastest"],
     },
-    Noun {
+    Apps = Noun {
         path: &["tenants", "apps"],
         kind: Kind::App,
         one: "an app",
-        about: "Divide a tenant's keys into applications",
         own_verbs: &[],
         columns: &["tenant", "name", "display_name", "guardrails", "limits"],
         flags: &[DISPLAY_NAME, GUARDRAILS, MCP_TOOLS, REQUEST_RATE, TOKEN_RATE],
         example: ["main/chat", "--requests-per-min 600", "--guardrail pii"],
     },
-    Noun {
+    Prompts = Noun {
         path: &["tenants", "prompts"],
         kind: Kind::Prompt,
         one: "a system prompt",
-        about: "Add system prompts to the requests of tenants and routes",
         own_verbs: &[],
         columns: &["name", "current"],
         flags: &[
@@ -269,21 +274,19 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["tone", "'versions.1=Answer briefly.' --tenant main", "'versions.2=Be polite.' current=2"],
     },
-    Noun {
+    Issuers = Noun {
         path: &["auth", "issuers"],
         kind: Kind::Issuer,
         one: "an identity provider",
-        about: "Trust OpenID Connect providers, for clients and for sign-in",
         own_verbs: &[],
         columns: &["name", "url", "audiences"],
         flags: &[flag("url", "URL", Field("url"), "The value of its claim iss")],
         example: ["corp", "--url https://id.example.com sign_in.client_id=portolan", "refresh_s=600"],
     },
-    Noun {
+    Roles = Noun {
         path: &["auth", "roles"],
         kind: Kind::RoleBinding,
         one: "a role binding",
-        about: "Give roles to groups, users and tokens",
         own_verbs: &[],
         columns: &["name", "role", "tenant", "groups", "subjects", "certificates", "tokens"],
         flags: &[
@@ -295,11 +298,10 @@ pub(crate) static NOUNS: [Noun; 16] = [
         ],
         example: ["finance", "--role finance --issuer corp --group accounting", "--role viewer"],
     },
-    Noun {
+    Integrations = Noun {
         path: &["config", "integrations"],
         kind: Kind::Integration,
         one: "an integration",
-        about: "Connect webhooks, an ACME CA, Vault, Kafka and ClickHouse",
         own_verbs: &[],
         columns: &[
             "name",
@@ -312,14 +314,13 @@ pub(crate) static NOUNS: [Noun; 16] = [
         flags: &[],
         example: ["clickhouse", "clickhouse.url=https://rows.example.com:8443", "clickhouse.table=receipts"],
     },
-    Noun {
+    Zones = Noun {
         path: &["config", "zones"],
         kind: Kind::DnsZone,
         one: "a DNS zone",
-        about: "Edit the DNS zone that the edges serve",
         own_verbs: &[],
         columns: &["name", "domain"],
         flags: &[flag("domain", "DOMAIN", Field("domain"), "Domain that is delegated to the edges")],
         example: ["dns", "--domain mesh.example.com", "--domain ai.example.com"],
     },
-];
+}

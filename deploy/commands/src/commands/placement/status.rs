@@ -172,7 +172,7 @@ fn gpu_kinds(fleet: &Fleet) -> String {
 /// `None` if the edge is of a release that does not report it.
 fn gpus_in_use(fleet: &Fleet) -> Option<usize> {
     let used = fleet.allocations.values().flat_map(|one| one.gpus.iter().map(|gpu| (&one.node, *gpu)));
-    let count = match *fleet.mode {
+    let count = match fleet.mode {
         AllocationMode::SharedGpus => used.collect::<BTreeSet<_>>().len(),
         AllocationMode::WholeGpus | AllocationMode::Totals => used.count(),
     };
@@ -188,7 +188,7 @@ fn replicas_table(now: &PlacementResponse) -> Table {
                 one.model.to_string(),
                 one.version.to_string(),
                 format!("{:?}", one.stage).to_lowercase(),
-                join_or_dash(fleet.allocations.get(&one.name).map(|gpus| describe_gpus(gpus, *fleet.mode))),
+                join_or_dash(fleet.allocations.get(&one.name).map(|gpus| describe_gpus(gpus, fleet.mode))),
                 one.url.clone(),
             ]);
         }

@@ -21,7 +21,9 @@ pub(super) const ESTIMATED: &str = "ESTIMATED PRICE";
 /// The note on the other fields of an entry that is left out.
 pub(super) const LEFT_WITH_ENTRY: &str = "its entry is left out";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::VariantArray, strum::IntoStaticStr)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::VariantArray, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "snake_case", const_into_str)]
 pub(super) enum Grade {

@@ -13,7 +13,19 @@ use crate::catalog::{Catalog, Replica};
 use crate::regions::replica_key;
 
 /// The DNS records that become replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::VariantArray,
+    strum::IntoStaticStr,
+)]
 #[strum(serialize_all = "lowercase", const_into_str)]
 pub enum DnsRecords {
     A,

@@ -27,7 +27,9 @@ impl StreamContinuation {
 }
 
 /// The form in which an upstream takes an assistant prefill.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::VariantArray, strum::IntoStaticStr,
+)]
 #[strum(serialize_all = "snake_case", const_into_str)]
 pub enum PrefillStyle {
     /// A final assistant message, which some releases repeat at the start of their answer.

@@ -81,7 +81,7 @@ fn start_mesh(level: u16, store: &str, provider: &str) -> Mesh {
         &catalog,
         &mesh::text(&frozen(level, "bucket.yaml")).replace("http://127.0.52.1:18200", provider),
     );
-    mesh.operate(&["apply", "--prune", "-f", catalog.to_str().unwrap()]).unwrap();
+    mesh.operate(&["config", "apply", "--prune", "-f", catalog.to_str().unwrap()]).unwrap();
     let credential = mesh.dir().join("bucket-credential");
     mesh::rewrite(&credential, "made:up\n");
     let table =

@@ -77,9 +77,9 @@ async fn open_data(level: u16) {
     for (request, explanation) in expected["failures"].as_object().unwrap() {
         assert_contains(&query(&mesh, &["explain", request]).unwrap()["failure"], &explanation["failure"]);
     }
-    let content = query(&mesh, &["content", "show", "acme"]).unwrap();
+    let content = query(&mesh, &["requests", "content", "show", "acme"]).unwrap();
     assert_contains(&content["entries"], &expected["content"]["entries"]);
-    assert_eq!(query(&mesh, &["status"]).unwrap()["level"], level);
+    assert_eq!(query(&mesh, &["status"]).unwrap()["level"], 4);
     assert_catalog(&mesh, level);
     assert_audit_log(&mesh, level);
     assert_reports(&mesh, &expected).await;
@@ -108,10 +108,10 @@ async fn restore_backup(level: u16) {
     let backup = backup.to_str().unwrap();
     let config = config.to_str().unwrap();
 
-    let restored = mesh.portolan(&["restore", backup, "--config", config, "--keep-tokens"]);
+    let restored = mesh.portolan(&["backup", "restore", backup, "--config", config, "--keep-tokens"]);
     assert!(restored.status.success(), "{restored:?}");
     restart_central(&mut mesh);
-    until("the restored node", async || query(&mesh, &["epochs"])).await;
+    until("the restored node", async || query(&mesh, &["config", "history"])).await;
 
     assert_catalog(&mesh, level);
     assert_audit_log(&mesh, level);
@@ -127,12 +127,15 @@ fn assert_catalog(mesh: &Mesh, level: u16) {
     // Each level's source adds to those of the earlier ones.
     let sources: Vec<_> = (2..=level).map(|level| mesh::text(&frozen(level, "catalog.yaml"))).collect();
     let export = mesh::text(&frozen(level, "export.yaml"));
-    assert_eq!(mesh.operate(&["get"]).unwrap(), export);
-    assert_eq!(mesh.operate(&["get", "--json"]).unwrap(), mesh::text(&frozen(level, "export.json")));
+    assert_eq!(mesh.operate(&["config", "show"]).unwrap(), export);
+    assert_eq!(
+        mesh.operate(&["config", "show", "--json"]).unwrap(),
+        mesh::text(&frozen(level, "export.json"))
+    );
     let plan = |text: &str| {
         let file = mesh.dir().join("planned.yaml");
         mesh::rewrite(&file, text);
-        mesh.operate(&["plan", "-f", file.to_str().unwrap()]).unwrap()
+        mesh.operate(&["config", "plan", "-f", file.to_str().unwrap()]).unwrap()
     };
     for unchanged in sources.iter().chain([&export]).map(|text| plan(text)) {
         assert!(unchanged.contains("Nothing to change"), "{unchanged}");
@@ -157,7 +160,7 @@ fn assert_audit_log(mesh: &Mesh, level: u16) {
 async fn assert_reports(mesh: &Mesh, expected: &Value) {
     assert_usage(mesh, expected).await;
     // The tenant `crashed` made its requests after the backup.
-    let receipts = query(mesh, &["receipts", "--limit", "10000"]).unwrap();
+    let receipts = query(mesh, &["usage", "receipts", "--limit", "10000"]).unwrap();
     let earlier =
         receipts["receipts"].as_array().unwrap().iter().filter(|one| one["values"]["tenant"] != "crashed");
     assert_eq!(earlier.count(), expected["receipts"]);

@@ -74,7 +74,7 @@ async fn read_tables(level: u16) {
     let model = json!({"name": "later", "output_cap": 64, "replicas": [{"name": "a", "region": "eu", "url": upstream.url()}]});
     let file = mesh.dir().join("later.yaml");
     mesh::rewrite(&file, &json!({"models": [model]}).to_string());
-    mesh.operate(&["apply", "-f", file.to_str().unwrap()]).unwrap();
+    mesh.operate(&["config", "apply", "-f", file.to_str().unwrap()]).unwrap();
     mesh.restart("edge-eu");
     let chat = json!({"model": "later", "messages": [{"role": "user", "content": "Hello."}]}).to_string();
     until("a new request", async || {

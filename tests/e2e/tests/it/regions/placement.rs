@@ -21,7 +21,7 @@ async fn profile(mesh: &Mesh, more: &str) {
 /// Waits until placement can use this many regions. A region may be down for a while after its edge's restart.
 async fn drivers(mesh: &Mesh, count: usize) {
     let status =
-        shown(mesh, "placement status", |now| now["fleets"].as_object().unwrap().len() == count).await;
+        shown(mesh, "models placement status", |now| now["fleets"].as_object().unwrap().len() == count).await;
     for region in status["fleets"].as_object().unwrap().keys() {
         shown(mesh, "regions", |all| all["sites"][region]["state"] == "up").await;
     }
@@ -34,7 +34,7 @@ async fn served_until(mesh: &Mesh, wanted: &[&str]) {
             let answer = send(mesh, region, "", false).await.unwrap();
             assert_eq!(answer.status, 200, "{answer:?}");
         }
-        let now = shown(mesh, "placement status", |_| true).await;
+        let now = shown(mesh, "models placement status", |_| true).await;
         let mut all = Vec::new();
         for (region, fleet) in now["fleets"].as_object()? {
             all.extend(
@@ -78,9 +78,9 @@ async fn a_start_avoids_a_broken_node_and_outlasts_its_edge_and_a_dead_server_is
     equip(&mut mesh, "eu", &format!("webhook.url = 'http://{}'", hook.address()));
     drivers(&mesh, 1).await;
     profile(&mesh, "regions: [eu]").await;
-    operate(&mesh, "placement apply --no-wait").unwrap();
+    operate(&mesh, "models placement apply --no-wait").unwrap();
     until("the warm-up", async || (loading.heard("Hi") > 1).then_some(())).await;
-    shown(&mesh, "placement status", |now| now["fleets"]["eu"]["replicas"][1].is_null()).await;
+    shown(&mesh, "models placement status", |now| now["fleets"]["eu"]["replicas"][1].is_null()).await;
 
     mesh.reconfigure("eu", |same| same);
     loading.mood.send_replace(ModelBehaviour::Well);
@@ -124,10 +124,10 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
     drivers(&mesh, 2).await;
     profile(&mesh, "regions: [eu]").await;
     let stale = mesh.dir().join("plan.json");
-    mesh::rewrite(&stale, &operate(&mesh, "placement plan --json").unwrap());
-    assert!(operate(&mesh, "placement apply").unwrap().contains("start m in eu"));
+    mesh::rewrite(&stale, &operate(&mesh, "models placement plan --json").unwrap());
+    assert!(operate(&mesh, "models placement apply").unwrap().contains("start m in eu"));
     assert!(
-        operate(&mesh, &format!("placement apply -f {}", stale.display()))
+        operate(&mesh, &format!("models placement apply -f {}", stale.display()))
             .unwrap_err()
             .contains("plan again")
     );
@@ -143,8 +143,9 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
         profile(&mesh, "regions: [us]").await;
         // Placement leaves a region alone while it is down, as `eu` may still be after its edge's restart.
         let moves = |plan: &String| plan.contains("start m in us\nstop m in eu");
-        until("a plan that moves it", async || operate(&mesh, "placement plan").ok().filter(moves)).await;
-        let applied = operate(&mesh, "placement apply --no-wait").unwrap();
+        until("a plan that moves it", async || operate(&mesh, "models placement plan").ok().filter(moves))
+            .await;
+        let applied = operate(&mesh, "models placement apply --no-wait").unwrap();
         assert!(moves(&applied), "{applied}");
         served_until(&mesh, &["eu v1 draining", "us v1 ready"]).await;
         profile(&mesh, "regions: [us], version: v2").await;
@@ -156,7 +157,7 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
     assert_eq!(said(long), "eu v1 small 0,1");
     served_until(&mesh, &["us v2 ready"]).await;
     assert_eq!((outcome(&mesh, "eu").await.as_str(), running.lock().await.len()), ("us v2 big 0,1", 1));
-    assert!(!operate(&mesh, "get models").unwrap().contains("placed-"));
+    assert!(!operate(&mesh, "config show models").unwrap().contains("placed-"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -185,15 +186,15 @@ async fn commands_keep_a_critical_model_in_two_regions_by_themselves_and_their_f
     }
     drivers(&mesh, 2).await;
     profile(&mesh, "critical: true").await;
-    operate(&mesh, "placement auto on").unwrap();
+    operate(&mesh, "models placement auto on").unwrap();
     everywhere(&mesh, "it").await;
     served_until(&mesh, &["eu v1 ready", "us v1 ready"]).await;
     assert!(model.heard("Hi") >= 6, "each was warmed");
 
-    operate(&mesh, "placement auto off").unwrap();
+    operate(&mesh, "models placement auto off").unwrap();
     profile(&mesh, "critical: true, version: bad").await;
     assert!(
-        operate(&mesh, "placement apply")
+        operate(&mesh, "models placement apply")
             .unwrap_err()
             .contains("m: a replica did not start: the command failed (exit status: 1)")
     );
@@ -302,7 +303,7 @@ async fn a_drained_pod_that_kubernetes_keeps_is_adopted_and_a_lost_pod_is_replac
     };
     drivers(&mesh, 1).await;
     profile(&mesh, "version: v1").await;
-    operate(&mesh, "placement apply").unwrap();
+    operate(&mesh, "models placement apply").unwrap();
     everywhere(&mesh, "pod-1").await;
 
     cluster.lock().await.is_loading = true;
@@ -311,10 +312,12 @@ async fn a_drained_pod_that_kubernetes_keeps_is_adopted_and_a_lost_pod_is_replac
         until("the long call", async || (cluster.lock().await.pods[0].1.heard("wait") > 0).then_some(()))
             .await;
         apply(&mesh, &format!("models: [{{name: m, replicas: [{}]}}]", reserved.replica("eu"))).await;
-        shown(&mesh, "placement status", |now| now["fleets"]["eu"]["replicas"][0]["stage"] == "draining")
-            .await;
+        shown(&mesh, "models placement status", |now| {
+            now["fleets"]["eu"]["replicas"][0]["stage"] == "draining"
+        })
+        .await;
         profile(&mesh, "version: v1").await;
-        operate(&mesh, "placement apply --no-wait").unwrap();
+        operate(&mesh, "models placement apply --no-wait").unwrap();
         pods(&["pod-1", "pod-2"]).await;
         cluster.lock().await.pods[0].1.mood.send_replace(ModelBehaviour::Well);
     });
@@ -339,7 +342,7 @@ async fn pods_of_one_deployment_load_together_and_only_a_crashing_one_is_replace
     cluster.lock().await.is_loading = true;
     drivers(&mesh, 1).await;
     profile(&mesh, "min_replicas: 3").await;
-    operate(&mesh, "placement apply --no-wait").unwrap();
+    operate(&mesh, "models placement apply --no-wait").unwrap();
     made(3).await;
 
     cluster.lock().await.pods[1].0["status"]["containerStatuses"] =
@@ -348,7 +351,7 @@ async fn pods_of_one_deployment_load_together_and_only_a_crashing_one_is_replace
     mesh.reconfigure("eu", |same| same);
     cluster.lock().await.is_loading = false;
 
-    shown(&mesh, "placement status", |now| now["models"]["m"]["ready"] == 3).await;
+    shown(&mesh, "models placement status", |now| now["models"]["m"]["ready"] == 3).await;
     let cluster = cluster.lock().await;
     let names: Vec<_> = cluster.pods.iter().filter_map(|(pod, _)| pod["metadata"]["name"].as_str()).collect();
     assert_eq!(names, ["pod-1", "pod-3", "pod-4"]);
@@ -362,7 +365,7 @@ async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
     let (cluster, _api) = kubernetes(&mut mesh, &reserved).await;
     drivers(&mesh, 1).await;
     profile(&mesh, "version: v1").await;
-    operate(&mesh, "placement apply").unwrap();
+    operate(&mesh, "models placement apply").unwrap();
     everywhere(&mesh, "pod-1").await;
     profile(&mesh, "version: v2").await;
     served_until(&mesh, &["eu v2 ready"]).await;
@@ -404,13 +407,13 @@ async fn a_start_that_does_not_end_stops_nothing_dies_with_its_edge_and_can_be_c
     };
     drivers(&mesh, 2).await;
     profile(&mesh, "regions: [eu]").await;
-    operate(&mesh, "placement apply").unwrap();
+    operate(&mesh, "models placement apply").unwrap();
     everywhere(&mesh, "it").await;
     profile(&mesh, "regions: [ap]").await;
-    assert!(operate(&mesh, "placement apply").unwrap_err().contains("no room for m"));
+    assert!(operate(&mesh, "models placement apply").unwrap_err().contains("no room for m"));
     profile(&mesh, "regions: [us]").await;
     for _ in 0..2 {
-        assert!(operate(&mesh, "placement apply --no-wait").unwrap().contains("stop m in eu"));
+        assert!(operate(&mesh, "models placement apply --no-wait").unwrap().contains("stop m in eu"));
         served_until(&mesh, &["eu v1 ready", "us v1 starting"]).await;
     }
     starts(&[true]).await;
@@ -418,11 +421,11 @@ async fn a_start_that_does_not_end_stops_nothing_dies_with_its_edge_and_can_be_c
     starts(&[false, true]).await;
     drivers(&mesh, 2).await;
     profile(&mesh, "regions: [eu]").await;
-    operate(&mesh, "placement apply").unwrap();
+    operate(&mesh, "models placement apply").unwrap();
     starts(&[false, false]).await;
 
-    operate(&mesh, "latch eu --model m").unwrap();
+    operate(&mesh, "regions cordon eu --model m").unwrap();
     apply(&mesh, &format!("models: [{{name: m, replicas: [{}]}}]", model.replica("us"))).await;
-    shown(&mesh, "placement status", |now| now["goals"]["eu"]["replicas"] == json!({})).await;
+    shown(&mesh, "models placement status", |now| now["goals"]["eu"]["replicas"] == json!({})).await;
     shown(&mesh, "regions", |all| all["latches"][0]["site"] == "eu").await;
 }

@@ -29,22 +29,22 @@ async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_centra
     let _models = pair(&mesh, "").await;
     comes(&mesh, "eu", "eu").await;
     for (command, why) in [
-        ("drain mars", "the known sites are ap, eu, us"),
-        ("drain eu --for 73h", "72 hours"),
-        ("drain provider:demo", "nowhere to go"),
-        ("latch ap --model m", "no m at ap"),
+        ("regions drain mars", "the known sites are ap, eu, us"),
+        ("regions drain eu --for 73h", "72 hours"),
+        ("regions drain provider:demo", "nowhere to go"),
+        ("regions cordon ap --model m", "no m at ap"),
     ] {
         assert!(operate(&mesh, command).unwrap_err().contains(why), "{command}");
     }
-    operate(&mesh, "shift eu --for 2s").unwrap();
+    operate(&mesh, "regions evacuate eu --for 2s").unwrap();
     comes(&mesh, "eu", "us").await;
     shown(&mesh, "regions", |all| all["sites"]["eu"]["state"] == "returning").await;
     comes(&mesh, "eu", "eu").await;
 
-    operate(&mesh, "latch us --model m").unwrap();
-    assert!(operate(&mesh, "shift eu").unwrap_err().contains("calls for m would"));
-    operate(&mesh, "shift eu --force").unwrap();
-    operate(&mesh, "latch provider:demo --model demo-large").unwrap();
+    operate(&mesh, "regions cordon us --model m").unwrap();
+    assert!(operate(&mesh, "regions evacuate eu").unwrap_err().contains("calls for m would"));
+    operate(&mesh, "regions evacuate eu --force").unwrap();
+    operate(&mesh, "regions cordon provider:demo --model demo-large").unwrap();
     comes(&mesh, "eu", "no_target_available").await;
     let plan = mesh::text(&mesh.edge("eu").config)
         .lines()
@@ -122,7 +122,7 @@ async fn calls_are_planned_leave_a_busy_region_and_do_not_wait_for_one_that_hang
     let mesh = start();
     let [eu, us] = pair(&mesh, &format!("{SPEED}, metrics_path: /metrics")).await;
     comes(&mesh, "eu", "eu").await;
-    shown(&mesh, "plan", |plan| {
+    shown(&mesh, "regions plan", |plan| {
         plan["rows"][0]["weights"] == json!({"eu": 1000})
             && plan["rows"][0]["backups"]["eu"] == json!({"us": 1000})
     })
@@ -182,18 +182,23 @@ async fn what_is_latched_is_no_headroom_and_is_not_planned_with() {
     let can_spare_one =
         |all: &Value| all["models"]["m"]["headroom_after_loss"].as_i64().map(|spare| spare > 0);
     shown(&mesh, "regions", |all| can_spare_one(all) == Some(true)).await;
-    for latch in [format!("latch eu --model m --replica {}", eu.name()), "latch eu --model m".to_owned()] {
+    for latch in [
+        format!("regions cordon eu --model m --replica {}", eu.name()),
+        "regions cordon eu --model m".to_owned(),
+    ] {
         operate(&mesh, &latch).unwrap();
         shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["doubts"]["edge-ap"] == "latched")
             .await;
         comes(&mesh, "eu", "us").await;
         shown(&mesh, "regions", |all| can_spare_one(all) == Some(false)).await;
-        shown(&mesh, "plan", |plan| plan["rows"][0]["weights"] == json!({"us": 1000})).await;
-        assert!(operate(&mesh, "return eu --model m").unwrap().contains("released m at eu"));
+        shown(&mesh, "regions plan", |plan| plan["rows"][0]["weights"] == json!({"us": 1000})).await;
+        assert!(operate(&mesh, "regions resume eu --model m").unwrap().contains("released m at eu"));
         shown(&mesh, "regions", |all| can_spare_one(all) == Some(true)).await;
     }
     assert!(
-        operate(&mesh, "latch moon --model m").unwrap_err().contains("there is no moon; the known sites are")
+        operate(&mesh, "regions cordon moon --model m")
+            .unwrap_err()
+            .contains("there is no moon; the known sites are")
     );
 }
 
@@ -216,7 +221,7 @@ async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
     assert!(eu.heard("Hi") >= 3);
     eu.mood.send_replace(ModelBehaviour::Well);
     assert_eq!(outcome(&mesh, "eu").await, "us");
-    operate(&mesh, "return eu --model m").unwrap();
+    operate(&mesh, "regions resume eu --model m").unwrap();
     comes(&mesh, "eu", "eu").await;
 }
 
@@ -247,22 +252,22 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
     comes(&mesh, "eu", "us").await;
     latched(&mesh, "eu", "overbilling").await;
     eu.mood.send_replace(ModelBehaviour::Well);
-    operate(&mesh, "return eu").unwrap();
+    operate(&mesh, "regions resume eu").unwrap();
     comes(&mesh, "eu", "eu").await;
 
     mesh::kill(mesh.edge("us").pid);
     latched(&mesh, "us", "region_down").await;
-    operate(&mesh, "latch eu --model m").unwrap();
+    operate(&mesh, "regions cordon eu --model m").unwrap();
     let doubted = |all: &Value| all["models"]["m"]["regions"]["eu"]["doubts"].as_object().unwrap().len() == 2;
     shown(&mesh, "regions", doubted).await;
-    operate(&mesh, "return eu").unwrap();
+    operate(&mesh, "regions resume eu").unwrap();
     let later =
         shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["doubts"]["edge-ap"] == "ramping")
             .await;
     assert_eq!(later["sites"]["us"]["state"], "down", "the latch takes no verdict back");
     mesh.restart("edge-us");
     comes(&mesh, "us", "eu").await;
-    operate(&mesh, "latch eu --model m").unwrap();
+    operate(&mesh, "regions cordon eu --model m").unwrap();
     comes(&mesh, "us", "no_target_available").await;
 }
 
@@ -310,8 +315,8 @@ async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others
         ["pki", "credentials/edge-eu2"].map(|dir| format!("{}/mesh/{dir}", mesh.dir().display()));
     assert!(
         mesh.portolan(&[
-            "pki", "issue", "--role", "edge", "--region", "eu", "--node", "edge-eu2", "--dir", &pki, "--out",
-            &out
+            "nodes", "pki", "issue", "--role", "edge", "--region", "eu", "--node", "edge-eu2", "--dir", &pki,
+            "--out", &out
         ])
         .status
         .success()

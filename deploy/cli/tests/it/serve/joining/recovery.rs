@@ -21,7 +21,7 @@ fn a_learner_takes_over_from_the_only_voter_and_its_backup_can_be_restored() {
         2
     );
     assert_eq!(chat(&survivor.url, KEY, "hi").0, 200);
-    until(|| site.json("ledger check --json --mesh us")["rows"][0]["receipts"] == 2 * CALL_COST);
+    until(|| site.json("budgets ledger check --json --mesh us")["rows"][0]["receipts"] == 2 * CALL_COST);
     assert_eq!(site.json("nodes replace serve-edge --json --mesh us")["region"], "eu");
     stop(start(&site, &format!("--data ap --join {token} {LOCAL}")));
     refuses(&site, "regions remove ap --mesh us", 5, "ap-1-edge does not answer");
@@ -29,15 +29,15 @@ fn a_learner_takes_over_from_the_only_voter_and_its_backup_can_be_restored() {
 
     site.json("backup saved --json --mesh us");
     stop(survivor);
-    assert_eq!(site.json("restore saved --data us --json")["member"], 2);
+    assert_eq!(site.json("backup restore saved --data us --json")["member"], 2);
     assert_eq!(chat(&start(&site, "--data us --listen 127.0.0.1:0 --log error").url, KEY, "hi").0, 200);
 
     // A new directory has the names of the revoked first machine.
     fs::create_dir(site.path("new")).unwrap();
     fs::copy(site.path("us/seal.keys"), site.path("new/seal.keys")).unwrap();
-    site.json("restore saved --data new --json");
+    site.json("backup restore saved --data new --json");
     let gateway = start(&site, "--data new --listen 127.0.0.1:0 --log error");
-    site.json("leases lost us-1-edge --reason gone --json --mesh new");
+    site.json("budgets leases lost us-1-edge --reason gone --json --mesh new");
     until(|| chat(&gateway.url, KEY, "hi").0 == 200);
 }
 
