@@ -6,6 +6,7 @@ mod audit;
 mod cache;
 mod captures;
 mod console;
+mod console_url;
 mod credit;
 mod diagnostics;
 mod dns;
@@ -49,6 +50,7 @@ pub use console::{
     ConsoleLink, ConsoleLinkRequest, ConsoleSession, ConsoleSessionRequest, ConsoleSignIn, OwnKey,
     PlaygroundRequest, SignedOut,
 };
+pub use console_url::{ConsoleUrl, is_loopback};
 pub use credit::{
     BudgetAccount, BudgetHolder, BudgetRow, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
@@ -140,6 +142,10 @@ use central_core::plan::ChangePlan;
 use central_core::yaml::{ResolvedSecrets, SourceFile};
 use serde::{Deserialize, Serialize};
 use settings::SettingError;
+
+/// The file in central's data directory in which `portolan serve` lists the objects that its configuration files define.
+/// A backup carries it: otherwise a key that was deleted from those files would outlive a restore.
+pub const APPLIED_FILE: &str = "applied.json";
 
 /// The start of the note, in the text of an `apply`, that lists the restrictions which it lifted.
 pub const WIDER_ACCESS_NOTE: &str = "widens access: ";

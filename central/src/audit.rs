@@ -19,7 +19,6 @@ use telemetry::metrics::AuditMetrics;
 use tokio::sync::Notify;
 
 use crate::audit_store::{CHUNK_RECORDS, chunk_numbers};
-use crate::config::AuditRetention;
 use crate::consensus::{AuditScope, Consensus, ProposeError};
 use crate::metrics::signed;
 use crate::seal::SealKeys;
@@ -33,6 +32,15 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 const KEPT_HASHES: u64 = 1 << 20;
 /// Older hashes are pruned this many at a time, so that pruning seldom interrupts an export.
 const PRUNED_AT_ONCE: u64 = 1 << 16;
+
+/// The limits at which the oldest audit records expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuditRetention {
+    /// The age of a record.
+    pub age: Duration,
+    /// The size of all records that have not expired.
+    pub bytes: u64,
+}
 
 /// The audit log of a running node.
 #[derive(Debug)]

@@ -18,15 +18,12 @@ use std::path::{Path, PathBuf};
 use base::{Epoch, Era, Name, Revision, WallMs};
 use serde::{Deserialize, Serialize};
 
+use crate::api::APPLIED_FILE;
 use crate::seal::SealError;
 pub(crate) use export::{BackupExport, ExportError};
 pub(crate) use install::is_interrupted;
 pub use install::{RestoreReport, RestoreTarget, has_data, restore};
 pub use verification::{VerifiedBackup, is_other_file, verify};
-
-/// The file in central's data directory in which `portolan serve` lists the objects that its configuration files define.
-/// A backup carries it: otherwise a key that was deleted from those files would outlive a restore.
-pub const APPLIED_FILE: &str = "applied.json";
 
 /// Receives the number of bytes read and the size of the file.
 pub type Progress<'a> = &'a mut (dyn FnMut(u64, u64) + Send);

@@ -19,6 +19,7 @@ use wire::control::NodeAddr;
 
 use crate::acme::config::AcmeConfig;
 use crate::allowed_hosts::AllowedHosts;
+use crate::audit::AuditRetention;
 use crate::console::ConsoleConfig;
 use crate::listener_certificate::{CERTIFICATE_FILES, CertificateFiles, certificate_files};
 use crate::secret_source::SecretSource;
@@ -41,15 +42,6 @@ const MIB: u64 = 1 << 20;
 /// The retention of audit records unless another is configured: one year and 10 GiB.
 pub const DEFAULT_AUDIT_RETENTION: AuditRetention =
     AuditRetention { age: Duration::from_secs(365 * DAY_S), bytes: 10_240 * MIB };
-
-/// The limits at which the oldest audit records expire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AuditRetention {
-    /// The age of a record.
-    pub age: Duration,
-    /// The size of all records that have not expired.
-    pub bytes: u64,
-}
 
 /// Maximum retention of usage data and audit records: ten years.
 const MAX_RETENTION_DAYS: u32 = 3_660;

@@ -16,12 +16,12 @@ use settings::scalar::{ADDRESS, FLAG, PATH, within};
 use settings::shape::TEXT;
 use settings::{SettingValue, range, table, text};
 
+use crate::api::ConsoleUrl;
 use crate::listener_certificate::{
     CERTIFICATE_FILES, CertificateFiles, ListenerCertificate, certificate_files,
 };
 use assets::Assets;
 use site::ConsoleSite;
-pub use site::ConsoleUrl;
 
 /// The environment variable that replaces `console.directory`.
 const DIRECTORY_VARIABLE: &str = "PORTOLAN_CONSOLE_DIR";

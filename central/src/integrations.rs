@@ -16,7 +16,6 @@ use runtime::{AbortOnDrop, Host, Lock};
 use tokio::sync::watch;
 
 use crate::acme::config::AcmeConfig;
-use crate::config::CentralConfig;
 use crate::config_health::ConfigHealth;
 use crate::consensus::Consensus;
 use crate::seal::SealKeys;
@@ -37,7 +36,7 @@ pub(crate) struct ServiceSettings {
     pub(crate) kafka: Option<Service<KafkaConfig>>,
     pub(crate) clickhouse: Option<Service<ClickHouseConfig>>,
     /// The integrations that this node cannot use, each with the reason.
-    problems: Vec<String>,
+    pub(crate) problems: Vec<String>,
 }
 
 /// The settings of one service, with the TLS configuration for it.
@@ -56,7 +55,7 @@ impl<T: PartialEq> PartialEq for Service<T> {
 }
 
 impl<T: Clone + Sync> Service<T> {
-    async fn load(
+    pub(crate) async fn load(
         host: &Host,
         config: Option<&T>,
         authorities: fn(&T) -> Option<&Path>,
@@ -83,36 +82,27 @@ pub(crate) struct Integrations {
 }
 
 impl Integrations {
-    /// Reads the CAs that the node's file names.
-    pub(crate) async fn load(
+    pub(crate) fn start(
         host: &Host,
-        config: &CentralConfig,
+        of_file: ServiceSettings,
+        vault_login: Option<NodeLogin>,
         consensus: &Consensus,
         keys: Option<Arc<SealKeys>>,
         health: ConfigHealth,
-    ) -> Result<Arc<Self>, String> {
-        let clickhouse = config.clickhouse.as_ref().filter(|server| server.exports);
-        let of_file = ServiceSettings {
-            webhooks: config.webhooks.clone(),
-            acme: Service::load(host, config.acme.as_ref(), |one| one.authorities.as_deref()).await?,
-            vault: Service::load(host, config.vault.as_ref(), |one| one.authorities.as_deref()).await?,
-            kafka: Service::load(host, config.kafka.as_ref(), |one| one.authorities.as_deref()).await?,
-            clickhouse: Service::load(host, clickhouse, |one| one.authorities.as_deref()).await?,
-            problems: Vec::new(),
-        };
+    ) -> Arc<Self> {
         let integrations = Arc::new(Self {
             host: host.clone(),
             consensus: consensus.clone(),
             keys,
             health,
             of_file,
-            vault_login: config.vault_login.clone(),
+            vault_login,
             effective: watch::Sender::default(),
             webhooks: watch::Sender::default(),
             vault: Lock::default(),
         });
         integrations.refresh();
-        Ok(integrations)
+        integrations
     }
 
     /// Brings the settings in line with the replicated state.

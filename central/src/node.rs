@@ -31,7 +31,7 @@ use crate::consensus::{
     ApplyEvent, Consensus, ConsensusOptions, ConsensusStartError, LogStoreError, MemberChange,
 };
 use crate::console::ConsoleListener;
-use crate::integrations::Integrations;
+use crate::integrations::{Integrations, Service, ServiceSettings};
 use crate::listener_certificate::ListenerCertificate;
 use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
@@ -228,9 +228,15 @@ impl CentralNode {
         let relay = ProviderRelay::new(&consensus, &egress, keys.clone());
         let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme());
         let config_health = ConfigHealth::default();
-        let integrations =
-            Box::pin(Integrations::load(host, &config, &consensus, keys.clone(), config_health.clone()));
-        let integrations = integrations.await.map_err(CentralNodeError::Tls)?;
+        let of_file = Box::pin(services_of_file(host, &config)).await.map_err(CentralNodeError::Tls)?;
+        let integrations = Integrations::start(
+            host,
+            of_file,
+            config.vault_login.clone(),
+            &consensus,
+            keys.clone(),
+            config_health.clone(),
+        );
         let sink = sink(host, config.clickhouse.as_ref()).await?;
         let usage = usage.with_clickhouse(sink);
         let host = host.clone();
@@ -416,6 +422,19 @@ async fn egress_options(
     })
 }
 
+/// The services that the node's file names, with their CAs.
+async fn services_of_file(host: &Host, config: &CentralConfig) -> Result<ServiceSettings, String> {
+    let clickhouse = config.clickhouse.as_ref().filter(|server| server.exports);
+    Ok(ServiceSettings {
+        webhooks: config.webhooks.clone(),
+        acme: Service::load(host, config.acme.as_ref(), |one| one.authorities.as_deref()).await?,
+        vault: Service::load(host, config.vault.as_ref(), |one| one.authorities.as_deref()).await?,
+        kafka: Service::load(host, config.kafka.as_ref(), |one| one.authorities.as_deref()).await?,
+        clickhouse: Service::load(host, clickhouse, |one| one.authorities.as_deref()).await?,
+        problems: Vec::new(),
+    })
+}
+
 /// Builds a TLS configuration that trusts the public CAs, those of the system, and those in a file.
 async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<UpstreamTls, CentralNodeError> {
     UpstreamTls::load(host, authorities).await.map_err(CentralNodeError::Tls)
@@ -438,7 +457,7 @@ async fn console(host: &Host, config: &CentralConfig) -> Result<Option<ConsoleLi
 }
 
 /// The ClickHouse sink's configuration, with the CAs for its server and proxy.
-pub(crate) async fn sink(
+async fn sink(
     host: &Host,
     clickhouse: Option<&ClickHouseConfig>,
 ) -> Result<Option<(ClickHouseConfig, Option<UpstreamTls>)>, CentralNodeError> {

@@ -19,17 +19,13 @@ use crate::consensus::{ApplyEvent, Consensus};
 use crate::integrations::Integrations;
 use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
-use crate::sessions::{EdgeSessions, NOT_CONFIRMED};
+use crate::sessions::{CONFIRMATION_TTL, EdgeSessions, NOT_CONFIRMED};
 
 /// Interval between heartbeats. An edge that misses three looks for another node, and should have one within a second.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Interval between quorum checks that this node is up to date.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long a quorum confirmation is valid, from when it was requested. It outlasts a pause or a usual election. Edges are
-/// bound to a configuration for a minute or more.
-pub(crate) const CONFIRMATION_TTL: Duration = Duration::from_secs(4);
 
 /// Delivers the effects of applied entries.
 #[derive(Debug)]

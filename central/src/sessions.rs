@@ -40,6 +40,10 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// full configuration.
 const QUEUE_CAPACITY: usize = 1_024;
 
+/// How long a quorum confirmation is valid, from when it was requested. It outlasts a pause or a usual election. Edges are
+/// bound to a configuration for a minute or more.
+pub(crate) const CONFIRMATION_TTL: Duration = Duration::from_secs(4);
+
 /// The reason for redirecting edges when no confirmation is recent. A large change can take a node seconds to apply.
 pub(crate) const NOT_CONFIRMED: &str =
     "this central node has no contact with a majority, or has not applied the newest changes yet";

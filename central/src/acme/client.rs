@@ -134,7 +134,7 @@ impl HttpClient for CaClient {
 }
 
 /// The server of an https URL. With `allows_cleartext`, an http URL of a loopback address has one too.
-pub(super) fn ca_origin(url: &str, allows_cleartext: bool) -> Option<Origin> {
+fn ca_origin(url: &str, allows_cleartext: bool) -> Option<Origin> {
     let (origin, _path) = Origin::split(url).ok()?;
     if origin.is_tls() {
         return Some(origin);

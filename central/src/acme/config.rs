@@ -5,13 +5,12 @@ use std::path::PathBuf;
 
 use base::Name;
 use central_core::acme::{CertificateRequest, CertificateSpec, ValidationMethod};
-pub use central_core::yaml::integrations::parse_domain;
 use central_core::yaml::integrations::{domain, email, is_http_challenge};
+use central_core::yaml::integrations::{parse_directory, parse_domain};
 use settings::scalar::{NAME, PATH, REGION_NAME, STRING, U32};
 use settings::shape::{BOOLEAN, Shape, TEXT, TEXTS};
 use settings::{SettingValue, flag, table, text};
 
-use super::client::ca_origin;
 use crate::secret_source::SecretSource;
 
 const MAX_CERTIFICATES: usize = 32;
@@ -140,16 +139,6 @@ table! {
 
 fn directory(value: &SettingValue) -> Result<String, String> {
     parse_directory(&text(value)?)
-}
-
-/// Validates the URL of a CA's directory.
-///
-/// # Errors
-/// A message with a hint.
-pub fn parse_directory(url: &str) -> Result<String, String> {
-    ca_origin(url, true).map(|_origin| url.to_owned()).ok_or_else(|| {
-        "must be the https URL of an ACME directory, such as \"https://ca.example/directory\"".to_owned()
-    })
 }
 
 #[cfg(test)]

@@ -23,8 +23,9 @@ use super::http::error::AdminError;
 use super::http::routes::Routes;
 use super::http::signature::HandlerInput;
 use super::playground::RunningRequests;
+use crate::api::ConsoleUrl;
+use crate::console::ConsoleListener;
 use crate::console::site::ConsoleSite;
-use crate::console::{ConsoleListener, ConsoleUrl};
 pub(crate) use listener::serve;
 
 const SIGN_IN_PATH: &str = "/v1/console/sign-in";

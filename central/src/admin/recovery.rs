@@ -67,7 +67,7 @@ impl AdminState {
         let mut answers = self.survey_edges(self.edge_nodes()).await;
         // Sessions outlast the majority for a moment.
         if answers.values().flatten().any(|contact| contact.is_attached) {
-            self.host.sleep(crate::publish::CONFIRMATION_TTL).await;
+            self.host.sleep(crate::sessions::CONFIRMATION_TTL).await;
             answers = self.survey_edges(self.edge_nodes()).await;
         }
         check_edges(&answers, survey.era, by)?;

@@ -10,65 +10,10 @@ use http::header::{COOKIE, HOST, ORIGIN, SET_COOKIE};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Uri};
 
+use crate::api::{ConsoleUrl, is_loopback};
+
 /// Maximum number of entries of `X-Forwarded-For` that are read.
 const MAX_PROXY_HOPS: usize = 16;
-
-/// The public URL of the console. A configured one has HTTPS, unless its host is loopback.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConsoleUrl {
-    /// As browsers send it: in lower case, and without a default port.
-    origin: String,
-    /// The path without its final slash; empty at the root.
-    prefix: String,
-}
-
-impl ConsoleUrl {
-    pub(super) fn local(mut address: SocketAddr) -> Self {
-        if address.ip().is_unspecified() {
-            let loopback = if address.is_ipv4() {
-                IpAddr::V4(Ipv4Addr::LOCALHOST)
-            } else {
-                IpAddr::V6(Ipv6Addr::LOCALHOST)
-            };
-            address.set_ip(loopback);
-        }
-        Self { origin: format!("http://{address}"), prefix: String::new() }
-    }
-
-    /// Whether browsers use HTTPS.
-    pub fn is_secure(&self) -> bool {
-        self.origin.starts_with("https://")
-    }
-}
-
-impl FromStr for ConsoleUrl {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || {
-            "must be a URL such as https://console.example.com/, without a user, a query or a fragment"
-                .to_owned()
-        };
-        let uri =
-            text.parse::<Uri>().ok().filter(|_uri| !text.contains(['@', '?', '#'])).ok_or_else(invalid)?;
-        let authority =
-            uri.authority().filter(|authority| !authority.host().is_empty()).ok_or_else(invalid)?;
-        let (scheme, default_port) = match uri.scheme_str() {
-            Some("https") => ("https", ":443"),
-            Some("http") if is_loopback(authority) => ("http", ":80"),
-            Some("http") => return Err("must begin with https://, unless its host is loopback".to_owned()),
-            _other => return Err(invalid()),
-        };
-        let host = authority.as_str().trim_end_matches(default_port).to_ascii_lowercase();
-        Ok(Self { origin: format!("{scheme}://{host}"), prefix: uri.path().trim_end_matches('/').to_owned() })
-    }
-}
-
-impl fmt::Display for ConsoleUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}/", self.origin, self.prefix)
-    }
-}
 
 /// The settings of a bound console that its requests need.
 #[derive(Debug)]
@@ -192,13 +137,6 @@ impl ConsoleSite {
 /// The first item of a header's list, which the proxy next to the browser has set.
 fn first_item<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()?.split(',').next().map(str::trim)
-}
-
-fn is_loopback(authority: &Authority) -> bool {
-    let host = authority.host();
-    let is_local = host.eq_ignore_ascii_case("localhost")
-        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    is_local && !authority.as_str().contains('@')
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 pub(crate) mod admin_tokens;
 pub(crate) mod audit;
-pub(crate) mod backup;
 mod bills;
 mod budgets;
 pub(crate) mod cache;
@@ -55,7 +54,7 @@ use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::context::{Identity, MeshAccess, resolve};
 use crate::failure::{CliError, CliResult};
-use crate::{environment, node, out};
+use crate::{environment, out, process};
 
 pub(crate) fn status(report: &ReportArgs, all: bool, history: bool) -> CliResult {
     with_admin(&report.reach, |admin| async move { status::show(&admin, report.json, all, history).await })
@@ -189,7 +188,7 @@ pub(crate) fn with_admin<F: Future<Output = CliResult>>(
     reach: &AdminArgs,
     work: impl FnOnce(AdminClient) -> F,
 ) -> CliResult {
-    node::block_on(async { work(admin_client(reach).await?.showing_progress()).await })
+    process::block_on(async { work(admin_client(reach).await?.showing_progress()).await })
 }
 
 async fn admin_client(reach: &AdminArgs) -> Result<AdminClient, CliError> {

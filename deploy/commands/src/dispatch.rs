@@ -5,11 +5,12 @@ use crate::args::tree::{
     Auth, Budgets, Command, Config, Guardrails, Keys, Mcp, Models, Nodes, Process, Regions, Requests, Routes,
     Tenants, UsageCommand,
 };
+use crate::args::usage_store::UsageStoreCommand;
 use crate::commands::{self, objects};
 use crate::failure::CliResult;
 use crate::{
-    context, doctor, help, import, init, join, models, node, out, pki, probe, register, schemas, serve,
-    tokenizer, up, validate,
+    context, doctor, help, init, join, models, node, out, pki, probe, register, schemas, serve, tokenizer,
+    up, validate,
 };
 
 pub(crate) fn run(command: Command) -> CliResult {
@@ -53,8 +54,14 @@ pub(crate) fn run(command: Command) -> CliResult {
         Command::Config { command, json } => run_config(command, json),
         Command::Reload(report) => serve::request::reload(&report),
         Command::Audit(command) => commands::audit::run(&command),
-        Command::Backup(options) => commands::backup::run(&options),
-        Command::Recover(options) => commands::removal::recover(options),
+        Command::Backup(options) => crate::backup::run(&options),
+        Command::Recover(mut options) => {
+            if let Some(file) = &options.config {
+                options.report.reach.admin =
+                    vec![serve::state::reachable(node::central_config(file)?.admin).to_string()];
+            }
+            commands::removal::recover(&options)
+        }
         Command::Regions { command: None, report } => commands::regions::run(RegionsCommand::List(report)),
         Command::Regions { command: Some(Regions::Object(verb)), .. } => objects::run(&verb.0),
         Command::Regions { command: Some(Regions::Traffic(command)), .. } => commands::regions::run(command),
@@ -74,7 +81,7 @@ fn run_models(command: Models, json: bool) -> CliResult {
         Models::Object(verb) => objects::run(&verb.0),
         Models::Inspect(command) => models::run(&command, json),
         Models::Groups(verb) => objects::run(&verb.0),
-        Models::Prices(command) => import::prices::run(&command),
+        Models::Prices(command) => ::import::prices::run(&command),
         Models::Dialects => {
             models::dialects(json);
             Ok(())
@@ -115,7 +122,10 @@ fn run_usage(command: UsageCommand) -> CliResult {
         UsageCommand::Bills(command) => commands::bills(&command),
         UsageCommand::Reprice(options) => commands::reprice::run(&options),
         UsageCommand::Currency(command) => commands::events::currency(&command),
-        UsageCommand::Store(command) => commands::usage_store::run(&command),
+        UsageCommand::Store(UsageStoreCommand::Migration(command)) => commands::usage_store::run(&command),
+        UsageCommand::Store(UsageStoreCommand::Schema { config, server_version, json }) => {
+            node::print_tables(&config, server_version, json)
+        }
     }
 }
 
@@ -131,7 +141,7 @@ fn run_config(command: Config, json: bool) -> CliResult {
         Config::Integrations(verb) => objects::run(&verb.0),
         Config::Zones(verb) => objects::run(&verb.0),
         Config::Init(options) => init::run(&options),
-        Config::Import(command) => import::litellm::run(&command),
+        Config::Import(command) => ::import::litellm::run(&command),
         Config::Validate(options) => validate::run(&options),
         Config::Apply { files, note, base, confirm, report } => {
             commands::apply(&files, &note, base, confirm.yes, &report)

@@ -10,11 +10,11 @@ mod targets;
 use crate::args::Doctor;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::serve::directory::ServeDirectory;
-use crate::{files, node};
+use crate::{files, process};
 use findings::Findings;
 
 pub(crate) fn run(arguments: &Doctor) -> CliResult {
-    let findings = node::block_on(Box::pin(examine(arguments)))?;
+    let findings = process::block_on(Box::pin(examine(arguments)))?;
     findings.print(arguments.report.json)?;
     match findings.problems() {
         0 => Ok(()),

@@ -7,13 +7,13 @@ use std::path::Path;
 use crate::args::{DEFAULT_FILE, Init};
 use crate::commands::objects::providers::DetectedProvider;
 use crate::failure::CliResult;
-use crate::{files, names, node, out, pki};
+use crate::{files, names, out, pki, process};
 
 /// The model of the example request if the environment has no provider's key.
 const FALLBACK_MODEL: &str = "gpt-5-mini";
 
 pub(crate) fn run(arguments: &Init) -> CliResult {
-    node::block_on(async {
+    process::block_on(async {
         let key = format!("sk-portolan-{}", pki::random_hex(&crate::environment::node_host()));
         let providers = DetectedProvider::all();
         let model = providers.iter().find_map(|provider| provider.service.example.as_deref());

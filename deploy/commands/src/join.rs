@@ -20,7 +20,7 @@ use wire::identity::{JoinRequest, JoinResponse};
 use crate::args::identities::JoinArgs;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::{self, ReadAccess};
-use crate::{node, out};
+use crate::{out, process};
 
 const TOKEN_VARIABLE: &str = "PORTOLAN_JOIN_TOKEN";
 /// The key of a join that has not completed.
@@ -51,7 +51,7 @@ pub(crate) enum JoinFailure {
 }
 
 pub(crate) fn run(options: &JoinArgs) -> CliResult {
-    node::block_on(async {
+    process::block_on(async {
         let host = Host::real();
         check_holder(options)?;
         if let Ok(credentials) = NodeCredentials::load(&host, &options.out).await {

@@ -25,6 +25,7 @@ mod oauth;
 mod out;
 mod pki;
 mod probe;
+mod process;
 mod register;
 mod schemas;
 mod serve;

@@ -19,7 +19,7 @@ use crate::commands::operator;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::{self, ReadAccess};
 use crate::out::utc;
-use crate::{node, out};
+use crate::{out, process};
 
 const CA_KEY: &str = "ca.key";
 const LISTENERS_CA: &str = "listeners-ca.pem";
@@ -35,7 +35,7 @@ pub(crate) fn run(command: Pki, as_json: bool) -> CliResult {
         _offline => {}
     }
     let written = written_files(&command).filter(|_files| as_json);
-    node::block_on(async { perform(&Host::real(), command, as_json) })?;
+    process::block_on(async { perform(&Host::real(), command, as_json) })?;
     if let Some(files) = written {
         out::json(&json!({ "files": files.iter().map(|file| file.to_string_lossy()).collect::<Vec<_>>() }));
     }

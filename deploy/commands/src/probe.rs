@@ -12,7 +12,7 @@ use wire::catalog::network::ProxyChoice;
 
 use crate::args::ProbeArgs;
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::{environment, files, node, out};
+use crate::{environment, files, out, process};
 
 /// Largest response that is read, in bytes.
 const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
@@ -20,7 +20,7 @@ const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 pub(crate) fn run(arguments: &ProbeArgs) -> CliResult {
     let (origin, request) = parse(&arguments.url)?;
     let authorities = arguments.ca.as_deref().map(files::read_authorities).transpose()?.unwrap_or_default();
-    let status = node::block_on(async {
+    let status = process::block_on(async {
         // Reading the system's CA store would be most of the work of a cleartext probe.
         let host = if origin.is_tls() { environment::node_host() } else { Host::real() };
         let tls = origin.is_tls().then(|| UpstreamTls::new(&host, authorities.as_bytes())).transpose();

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::args::registration::RegisterArgs;
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::{environment, files, node, out};
+use crate::{environment, files, out, process};
 use edges::{EdgeClient, EdgeError};
 use health::HealthCheck;
 
@@ -69,7 +69,7 @@ pub(crate) fn run(arguments: &RegisterArgs) -> CliResult {
     let token = token(arguments)?;
     let announcement = announcement(arguments)?;
     let authorities = arguments.ca.as_deref().map(files::read_authorities).transpose()?.unwrap_or_default();
-    node::block_on(async {
+    process::block_on(async {
         let host = environment::node_host();
         let tls = UpstreamTls::new(&host, authorities.as_bytes())
             .map_err(|error| CliError::new(ExitReason::Invalid, format!("--ca: {error}")))?;
@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: &RegisterArgs) -> CliResult {
             health: HealthCheck::new(&host, &tls, &arguments.url, arguments.health_url.as_deref())?,
             as_json: arguments.json,
         };
-        let stop = node::signals(&host, false)?.stop;
+        let stop = process::signals(&host, false)?.stop;
         Box::pin(Registrar::new(&host, transport, announcement).run_until(stop.requested())).await
     })
 }

@@ -5,14 +5,12 @@
 //! central receives its last receipts and its unused credit.
 
 mod banner;
-pub(crate) mod directory;
+mod first_start;
 mod growth;
 mod joining;
 mod listeners;
 mod metrics;
 mod nodes;
-pub(crate) mod preview;
-mod reconcile;
 mod reload;
 pub(crate) mod request;
 mod setup;
@@ -38,7 +36,7 @@ use crate::args::{DEFAULT_FILE, Serve};
 use crate::client::AdminClient;
 use crate::commands::console;
 use crate::failure::{CliError, CliResult};
-use crate::{files, node};
+use crate::{files, node, process};
 use directory::ServeDirectory;
 use listeners::{EdgeListeners, MESH_BIND_HINT};
 use nodes::NodeConfigs;
@@ -67,12 +65,12 @@ pub(crate) fn run(mut arguments: Serve) -> CliResult {
     let is_watched = is_local || setup::is_implied(&arguments) || std::io::stderr().is_terminal();
     let default_log = if is_watched && !arguments.log_json { BRIEF_LOG } else { SERVICE_LOG };
     let filter = arguments.log.clone().unwrap_or_else(|| default_log.to_owned());
-    node::with_logging(&filter, arguments.log_json, || node::block_on(Box::pin(serve(arguments))))
+    node::with_logging(&filter, arguments.log_json, || process::block_on(Box::pin(serve(arguments))))
 }
 
 async fn serve(mut arguments: Serve) -> CliResult {
     let host = crate::environment::node_host();
-    let signals = node::signals(&host, false)?;
+    let signals = process::signals(&host, false)?;
     let hangups = signal(SignalKind::hangup())
         .map_err(|error| CliError::local(format!("cannot listen for signals: {error}")))?;
     let dir = ServeDirectory::at(arguments.data())?;
@@ -87,7 +85,7 @@ async fn serve(mut arguments: Serve) -> CliResult {
     if !dir.has_state() {
         config.check_alone()?;
     }
-    let _lock = dir.claim(&host, arguments).await?;
+    let _lock = first_start::claim(&dir, &host, arguments).await?;
     let mut state = ServeState::choose(&host, &dir, arguments)?;
     tokio::select! {
         biased;
@@ -122,7 +120,7 @@ async fn run_member(
 ) -> CliResult {
     let configs = NodeConfigs::build(host, dir, &state, arguments).await?;
     state.describe_listeners(&configs.edge);
-    dir.prepare_secrets(host, &state, &configs.central).await?;
+    first_start::prepare_secrets(dir, host, &state, &configs.central).await?;
 
     // Each node tracks the format level by itself.
     let central_host = host.clone().supporting(NEWEST_LEVEL);

@@ -21,7 +21,7 @@ use tempfile::TempDir;
 
 use crate::args::Up;
 use crate::failure::{CliError, CliResult};
-use crate::{files as disk, node, out};
+use crate::{files as disk, out, process};
 use children::ChildProcesses;
 use layout::LocalMeshLayout;
 use upstream::DemoUpstream;
@@ -30,9 +30,9 @@ use upstream::DemoUpstream;
 const MARKER_FILE: &str = "portolan-up";
 
 pub(crate) fn run(arguments: &Up) -> CliResult {
-    node::block_on(async {
+    process::block_on(async {
         let host = Host::real();
-        let signals = node::signals(&host, false)?;
+        let signals = process::signals(&host, false)?;
         let mut home = MeshDir::open(&host, arguments.data.as_deref()).await?;
         let layout = LocalMeshLayout::choose(&host, home.path(), arguments.port, &arguments.regions).await?;
         let layout = layout.with_edges(&host, arguments.edges).await?;

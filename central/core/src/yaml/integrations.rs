@@ -20,8 +20,8 @@ use super::{ReadContext, providers};
 use crate::CredentialId;
 use crate::integrations::{EVENT_TYPES, SecretField, webhook_origin};
 pub use values::{
-    body_format, domain, email, event_type, identifier, is_http_challenge, mechanism, parse_domain,
-    topic_name, vault_path,
+    body_format, domain, email, event_type, identifier, is_http_challenge, mechanism, parse_directory,
+    parse_domain, topic_name, vault_path,
 };
 
 /// The directory of the default CA.

@@ -299,7 +299,7 @@ async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hea
         let (server, at, _accepting) = Server::start_behind(&one.host, Some(tls)).await;
         let url = format!("https://{at}").parse().unwrap();
         let sink = ClickHouseConfig { url, authorities: Some(trusted.clone()), ..options(&one, at).await };
-        let sink = crate::node::sink(&one.host, Some(&sink)).await.unwrap().unwrap();
+        let sink = (sink, Some(egress::UpstreamTls::load(&one.host, Some(&trusted)).await.unwrap()));
         let (mut shipper, _told) = new_exporter(&one.host, &consensus, &usage, sink);
         if let Some(refused) = refused {
             let why = shipper.step().await.map(drop).unwrap_err().to_string();

@@ -16,7 +16,7 @@ pub(crate) struct AcmeArgs {
     #[arg(long, value_name = "DOMAIN", value_parser = domain, value_delimiter = ',', conflicts_with = "tls_cert")]
     #[arg(requires_all = ["listen", "acme_directory", "acme_accept_terms"])]
     acme_domain: Vec<String>,
-    #[arg(long, value_name = "URL", value_parser = central::acme::config::parse_directory, requires = "acme_domain")]
+    #[arg(long, value_name = "URL", value_parser = central_core::yaml::integrations::parse_directory, requires = "acme_domain")]
     #[arg(help = "Directory of the CA, such as https://acme-v02.api.letsencrypt.org/directory")]
     acme_directory: Option<String>,
     /// Accept the CA's terms of service
@@ -61,46 +61,5 @@ fn domain(text: &str) -> Result<String, String> {
     if text.starts_with('*') {
         return Err("a wildcard needs DNS-01 and GeoDNS; see docs/operate/certificates.md#acme".to_owned());
     }
-    central::acme::config::parse_domain(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::super::Serve;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        serve: Serve,
-    }
-
-    #[test]
-    fn the_options_become_settings_of_both_nodes_and_have_no_default_ca() {
-        let parse = |more: &str| {
-            Line::try_parse_from(format!("serve --data d --listen :443 {more}").split_whitespace())
-        };
-        let complete = "--acme-directory https://ca.test/dir --acme-accept-terms --acme-domain A.test,b.test";
-        let acme = parse(complete).unwrap().serve.acme;
-
-        let node = "data = 'd'\nmesh = { listen = '127.0.0.1:1', credentials = 'c' }\n";
-        let text = format!(
-            "{node}id = 1\nseal_keys = 's'\nadmin.listen = '127.0.0.1:2'\n{}",
-            acme.central_settings()
-        );
-        let central = central::config::CentralConfig::parse("", &text).unwrap().acme.unwrap();
-        assert_eq!(Vec::from_iter(&central.certificates["serve"].request.domains), ["a.test", "b.test"]);
-        let text =
-            format!("{node}central = ['a:1']\n[[ingress]]\nlisten = '0.0.0.0:443'\n{}", acme.edge_settings());
-        let ingress = edge::config::Config::parse("", &text).unwrap().ingress;
-        assert_eq!(ingress[0].tls, Some(edge::config::TlsSource::Acme("serve".parse().unwrap())));
-        assert_eq!((ingress[1].listen.port(), ingress[1].challenges_only), (80, true));
-
-        let off = parse("").unwrap().serve.acme;
-        assert_eq!(off.central_settings() + &off.edge_settings(), "");
-        for wrong in ["--acme-domain a.test --acme-accept-terms", &complete.replace("A.test", "*.a.test")] {
-            assert!(parse(wrong).is_err(), "{wrong}");
-        }
-    }
+    central_core::yaml::integrations::parse_domain(text)
 }

@@ -1,7 +1,7 @@
 //! Options of `portolan auth login`, `logout`, `console` and `admin-tokens`.
 
 use base::{Name, TenantName};
-use central::console::ConsoleUrl;
+use central::api::ConsoleUrl;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::regions::seconds;

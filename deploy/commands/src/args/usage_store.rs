@@ -8,15 +8,8 @@ use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UsageStoreCommand {
-    /// Show which store has the usage, and how many receipts wait for it
-    #[command(after_help = "Examples:\n  portolan usage store status")]
-    Status(ReportArgs),
-    /// Move receipts and totals from SQLite to ClickHouse; run it again to resume
-    #[command(after_help = "Examples:\n  portolan usage store migrate")]
-    Migrate(ReportArgs),
-    /// Give up a migration that has not ended, and keep usage in SQLite
-    #[command(after_help = "Examples:\n  portolan usage store cancel")]
-    Cancel(ReportArgs),
+    #[command(flatten)]
+    Migration(MigrationCommand),
     /// Print the statements that create the tables in ClickHouse
     #[command(after_help = "Examples:\n  portolan usage store schema --config central.toml")]
     Schema {
@@ -30,4 +23,17 @@ pub(crate) enum UsageStoreCommand {
         #[arg(long)]
         json: bool,
     },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MigrationCommand {
+    /// Show which store has the usage, and how many receipts wait for it
+    #[command(after_help = "Examples:\n  portolan usage store status")]
+    Status(ReportArgs),
+    /// Move receipts and totals from SQLite to ClickHouse; run it again to resume
+    #[command(after_help = "Examples:\n  portolan usage store migrate")]
+    Migrate(ReportArgs),
+    /// Give up a migration that has not ended, and keep usage in SQLite
+    #[command(after_help = "Examples:\n  portolan usage store cancel")]
+    Cancel(ReportArgs),
 }

@@ -115,6 +115,6 @@ async fn an_outage_of_clickhouse_is_known_by_its_field_and_not_blamed_on_central
 #[test]
 fn only_a_node_that_answers_without_a_leader_leads_to_recovery() {
     let error = |why: &str| no_node_error(&[format!("a:1: {why}")], 0, false).to_string();
-    assert!(error(&central::consensus::ProposeError::NoLeader.to_string()).contains("`portolan recover`"));
+    assert!(error("central has no leader at the moment").contains("`portolan recover`"));
     assert!(!error("connection refused").contains("recover"));
 }

@@ -12,14 +12,14 @@ use crate::args::backup::{BackupArgs, BackupCommand, CreateArgs};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::progress::{ProgressLine, mebibytes};
-use crate::{node, out};
+use crate::{process, out};
 
 pub(crate) fn run(arguments: &BackupArgs) -> CliResult {
     match &arguments.command {
         None => create(&arguments.create),
         Some(BackupCommand::Create(options)) => create(options),
         Some(BackupCommand::Verify { file, seal_keys, json }) => {
-            node::block_on(check(file, seal_keys.as_deref(), *json))
+            process::block_on(check(file, seal_keys.as_deref(), *json))
         }
         Some(BackupCommand::Restore(options)) => restore::run(options),
     }
@@ -71,7 +71,7 @@ async fn save(admin: &AdminClient, file: &Path, local: bool) -> Result<BackupSum
     let mut partial = file.as_os_str().to_owned();
     partial.push(format!(".{:08x}.partial", host.random_u64() >> 32));
     let partial = PathBuf::from(partial);
-    let stop = node::signals(&host, false)?.stop;
+    let stop = process::signals(&host, false)?.stop;
     let saving = async {
         download(admin, &host, (file, &partial), local).await?;
         let backup = verify_with_progress(&host, &partial).await.map_err(|error| {

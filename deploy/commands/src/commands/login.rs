@@ -13,13 +13,13 @@ use crate::context::session::{self, LoginTarget};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::oauth::brokered::BrokeredLogin;
 use crate::oauth::{PublicClient, Session, failure};
-use crate::{environment, node, out};
+use crate::{environment, out, process};
 
 /// Central sends up to four requests to the issuer before it responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn login(options: &LoginArgs) -> CliResult {
-    let me = node::block_on(async { Ok(start_session(options).await?.1) })?;
+    let me = process::block_on(async { Ok(start_session(options).await?.1) })?;
     if options.report.json {
         return print_json(&me);
     }
@@ -119,7 +119,7 @@ pub(crate) fn logout(options: &LogoutArgs) -> CliResult {
     let (target, ended) = session::remove(options.context.clone(), &environment::variable)?;
     let name = &target.name;
     let is_revoked = match &ended {
-        Some(session) => node::block_on(async {
+        Some(session) => process::block_on(async {
             let revoked = revoke(&target, session).await;
             if let Err(why) = &revoked {
                 out::stderr_line(format_args!(

@@ -18,8 +18,8 @@ use crate::args::people::{EnableArgs, People, PersonArgs, TeamArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::node;
 use crate::out::{self, Table};
+use crate::process;
 
 const PLACEHOLDER_URL: &str = "https://gateway.example";
 const SHOWN_REQUESTS: usize = 10;
@@ -176,7 +176,7 @@ async fn show_own(admin: &AdminClient, team: &TeamArgs, revoke: Option<&Name>) -
 
 /// Prints only shell commands to standard output, so that they can be saved or evaluated.
 fn create_key(tenant: Option<&str>, model: Option<&ModelName>, options: &LoginArgs) -> CliResult {
-    let key: PersonalKey = node::block_on(async {
+    let key: PersonalKey = process::block_on(async {
         let (admin, me) = login::start_session(options).await?;
         admin.post(&own_path(&me, tenant)?, &json!({})).await
     })?;

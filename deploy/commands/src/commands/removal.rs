@@ -16,7 +16,6 @@ use crate::args::removal::{RecoverArgs, RemoveRegionArgs, ReplaceArgs};
 use crate::client::AdminClient;
 use crate::confirm::{confirm, will_ask};
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::serve::state::reachable;
 use crate::{node, out};
 
 const REMOVALS: &str = "/v1/removals";
@@ -145,13 +144,9 @@ async fn wait_for_removal(admin: &AdminClient, removal: &RemovalResponse) -> Cli
     Err(CliError::new(ExitReason::Inconclusive, format!("{target} is still {shown}")).hint(hint))
 }
 
-pub(crate) fn recover(mut options: RecoverArgs) -> CliResult {
-    if let Some(file) = &options.config {
-        options.report.reach.admin = vec![reachable(node::central_config(file)?.admin).to_string()];
-    }
+pub(crate) fn recover(options: &RecoverArgs) -> CliResult {
     let hint = "start a surviving machine as usual, which needs no majority, and repeat this there; if no member \
                 survives, use `portolan backup restore`";
-    let options = &options;
     with_admin(&options.report.reach, |admin| async move { recover_at(&admin, options).await })
         .map_err(if_unreachable(hint))
 }

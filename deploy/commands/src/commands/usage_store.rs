@@ -7,7 +7,7 @@ use central::api::{MigrationState, UsageStoreResponse};
 use runtime::Host;
 
 use super::{print_json, with_admin};
-use crate::args::usage_store::UsageStoreCommand;
+use crate::args::usage_store::MigrationCommand;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
@@ -20,18 +20,17 @@ const MAX_FAILED_POLLS: u32 = 20;
 /// The same for one that reports no failure and makes no progress.
 const MAX_IDLE_POLLS: u32 = 600;
 
-pub(crate) fn run(command: &UsageStoreCommand) -> CliResult {
+pub(crate) fn run(command: &MigrationCommand) -> CliResult {
     match command {
-        UsageStoreCommand::Status(report) => {
+        MigrationCommand::Status(report) => {
             with_admin(&report.reach, |admin| async move { print(&admin.get(PATH).await?, report.json) })
         }
-        UsageStoreCommand::Migrate(report) => {
+        MigrationCommand::Migrate(report) => {
             with_admin(&report.reach, |admin| async move { print(&migrate(&admin).await?, report.json) })
         }
-        UsageStoreCommand::Cancel(report) => with_admin(&report.reach, |admin| async move {
+        MigrationCommand::Cancel(report) => with_admin(&report.reach, |admin| async move {
             print(&admin.delete(MIGRATION_PATH).await?, report.json)
         }),
-        UsageStoreCommand::Schema { config, server_version, json } => schema(config, *server_version, *json),
     }
 }
 
@@ -93,17 +92,5 @@ fn print(store: &UsageStoreResponse, as_json: bool) -> CliResult {
     if let Some(why) = &store.problem {
         out::line(format_args!("problem: {why}"));
     }
-    Ok(())
-}
-
-fn schema(file: &Path, version: Option<u32>, as_json: bool) -> CliResult {
-    let server = crate::node::central_config(file)?.clickhouse;
-    let server =
-        server.ok_or_else(|| CliError::local(format!("{} has no [usage.clickhouse]", file.display())))?;
-    let statements = central::usage::create_statements(&server, version);
-    if as_json {
-        return print_json(&serde_json::json!({ "statements": statements }));
-    }
-    out::raw(&(statements.join(";\n\n") + ";\n"));
     Ok(())
 }

@@ -63,7 +63,7 @@ pub(crate) fn run(command: &ImportCommand) -> CliResult {
     let ImportCommand::Litellm(arguments) = command;
     let inputs = input::read_all(&arguments.files)?;
     let stem = arguments.out.file_stem().unwrap_or_default().to_string_lossy();
-    let random = crate::node::block_on(async { Ok(crate::pki::random_hex(&runtime::Host::real())) })?;
+    let random = crate::process::block_on(async { Ok(crate::pki::random_hex(&runtime::Host::real())) })?;
     let options = ImportOptions {
         region: &arguments.region,
         new_key: &format!("sk-portolan-{random}"),

@@ -32,6 +32,6 @@ pub(crate) fn run(command: &PricesCommand) -> CliResult {
 
 /// The current time in RFC 3339 and UTC. Such times sort as text.
 pub(crate) fn now() -> String {
-    let now = crate::node::block_on(async { Ok(runtime::Host::real().wall().as_millis()) });
+    let now = crate::process::block_on(async { Ok(runtime::Host::real().wall().as_millis()) });
     crate::out::utc(now.unwrap_or_default()).replace(' ', "T")
 }

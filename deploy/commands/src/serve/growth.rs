@@ -102,7 +102,7 @@ async fn keep_region(host: &Host, dir: &ServeDirectory, region: &RegionName) -> 
     if let Some(saved) = ServeState::load(dir)? {
         ServeState { region: region.clone(), renamed_from: None, ..saved }.save(dir)?;
     }
-    dir.prepare_certificates(host, region).await
+    super::first_start::prepare_certificates(dir, host, region).await
 }
 
 /// A member or a listed edge of another machine.

@@ -17,7 +17,8 @@ use settings::HostPort;
 use wire::identity::{JoinResponse, MachineGrant};
 
 use super::directory::ServeDirectory;
-use super::state::{JoinedMachine, ServeState, advertised, read_json, write_json};
+use super::directory::{read_json, write_json};
+use super::state::{JoinedMachine, ServeState, advertised};
 use crate::args::{MESH_PORT, Serve};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::{self, ReadAccess};

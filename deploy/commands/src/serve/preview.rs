@@ -5,7 +5,7 @@ use central_core::tenants::retention::GRACE_PERIOD;
 
 use super::directory::ServeDirectory;
 use super::reconcile::{EPOCH_NOTE, ObjectNames, removals};
-use super::state::read_json;
+use super::directory::read_json;
 use crate::args::AdminArgs;
 use crate::client::AdminClient;
 use crate::failure::{CliError, ExitReason};

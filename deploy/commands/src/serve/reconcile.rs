@@ -18,7 +18,7 @@ use serde_json::Value;
 use settings::{SecretReference, SettingError, SettingValue, ValueKind};
 
 use super::directory::ServeDirectory;
-use super::state::{read_json, write_json};
+use super::directory::{read_json, write_json};
 use crate::client::AdminClient;
 use crate::commands::catalog;
 use crate::failure::{CliError, CliResult, ExitReason};

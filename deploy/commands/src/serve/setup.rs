@@ -13,7 +13,7 @@ use serde_json::json;
 use wire::catalog::ObjectKind;
 
 use super::directory::ServeDirectory;
-use super::state::{read_json, write_json};
+use super::directory::{read_json, write_json};
 use crate::args::Serve;
 use crate::client::AdminClient;
 use crate::commands::keys::{self, FIRST_TENANT};

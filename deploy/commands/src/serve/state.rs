@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use settings::HostPort;
 
-use super::directory::ServeDirectory;
+use super::directory::{ServeDirectory, read_json, write_json};
 use crate::args::Serve;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::{self, ReadAccess};
@@ -272,25 +272,6 @@ pub(crate) const fn reachable(bound: SocketAddr) -> SocketAddr {
         }
         IpAddr::V4(_) | IpAddr::V6(_) => bound,
     }
-}
-
-/// Reads one of the directory's JSON files; `None` if it does not exist.
-pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CliError> {
-    if !files::exists(path) {
-        return Ok(None);
-    }
-    serde_json::from_str(&files::read(path)?).map(Some).map_err(|error| {
-        CliError::local(format!("{} is damaged: {error}", path.display()))
-            .hint("restore the file, or remove it and start with the same --region and --advertise as before")
-    })
-}
-
-pub(super) fn write_json(path: &Path, value: &impl Serialize) -> CliResult {
-    let text = format!("{}\n", serde_json::to_string_pretty(value).map_err(CliError::local)?);
-    if files::read(path).is_ok_and(|before| before == text) {
-        return Ok(());
-    }
-    files::write(path, &text, ReadAccess::Owner)
 }
 
 #[cfg(test)]

@@ -35,11 +35,23 @@ pub(super) fn server(value: &SettingValue) -> Result<String, String> {
 }
 
 pub(super) fn directory(value: &SettingValue) -> Result<String, String> {
-    let given = label(value)?;
-    let is_private =
-        ["https://", "http://127.0.0.1:", "http://[::1]:"].iter().any(|start| given.starts_with(start));
-    if is_private && url::check_endpoint(&given).is_ok() {
-        return Ok(given);
+    parse_directory(&label(value)?)
+}
+
+/// Validates the URL of a CA's directory.
+///
+/// # Errors
+/// A message with a hint.
+pub fn parse_directory(given: &str) -> Result<String, String> {
+    let authority = given.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+    let is_loopback = |at: &str| {
+        let bare = at.trim_matches(['[', ']']).parse();
+        at.parse().map(|at: std::net::SocketAddr| at.ip()).or(bare).is_ok_and(|ip| ip.is_loopback())
+    };
+    if (given.starts_with("https://") || authority.is_some_and(is_loopback))
+        && url::check_endpoint(given).is_ok()
+    {
+        return Ok(given.to_owned());
     }
     Err("must be the https URL of an ACME directory, such as https://ca.example/directory".to_owned())
 }

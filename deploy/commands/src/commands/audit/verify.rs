@@ -9,7 +9,7 @@ use super::EXPORT_PATH;
 use crate::args::audit::VerifyAuditArgs;
 use crate::commands::{print_json, with_admin};
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::{files, node, out};
+use crate::{files, out, process};
 
 /// Bytes read from a file at once.
 const READ_BYTES: usize = 256 * 1024;
@@ -22,7 +22,7 @@ pub(super) fn run(options: &VerifyAuditArgs) -> CliResult {
     let mut lines = LineSplitter::new(AuditVerifier::new(kept, key).map_err(|error| failure(&error))?);
     let as_json = options.report.json;
     match &options.file {
-        Some(file) => node::block_on(async move {
+        Some(file) => process::block_on(async move {
             let unreadable =
                 |error: std::io::Error| CliError::local(format!("cannot read {}: {error}", file.display()));
             let host = Host::real();

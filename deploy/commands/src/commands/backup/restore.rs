@@ -18,7 +18,7 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::progress::ProgressLine;
 use crate::serve::directory::{ServeDirectory, node_name};
 use crate::serve::state::ServeState;
-use crate::{files, node, out};
+use crate::{files, node, process, out};
 
 /// Awaited edges that are listed by name.
 const MAX_LISTED_EDGES: usize = 20;
@@ -41,7 +41,7 @@ struct Destination {
 }
 
 pub(crate) fn run(arguments: &RestoreArgs) -> CliResult {
-    let report = node::block_on(Box::pin(restore(&Host::real(), arguments)))?;
+    let report = process::block_on(Box::pin(restore(&Host::real(), arguments)))?;
     if arguments.json {
         crate::commands::print_json(&report)?;
     } else if is_one_machine(&report, arguments) {

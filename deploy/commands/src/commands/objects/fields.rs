@@ -115,13 +115,17 @@ fn guardrail_rules(field: &str, action: &str, values: &[String]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Command;
     use crate::args::objects::ObjectVerb;
+    use crate::args::tree::{Command, Guardrails, Models, Routes};
 
     fn fields(line: &str) -> Result<Value, CliError> {
         let words: Vec<_> = format!("portolan {line}").split(' ').map(std::ffi::OsString::from).collect();
-        let Command::Object(object) = crate::help::parse(&words).map_err(CliError::local)?.command else {
-            panic!()
+        let object = match crate::help::parse(&words).map_err(CliError::local)?.command {
+            Command::Providers(verb) => verb.0,
+            Command::Models { command: Models::Object(verb), .. } => verb.0,
+            Command::Routes(Routes::Object(verb)) => verb.0,
+            Command::Guardrails { command: Some(Guardrails::Object(verb)), .. } => verb.0,
+            other => panic!("{other:?}"),
         };
         let ObjectVerb::Write(options) = &object.verb else { panic!() };
         of_flags(object.noun.kind, options, false).map(Value::Object)

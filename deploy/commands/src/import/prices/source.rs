@@ -13,7 +13,7 @@ use super::listing::Listing;
 use super::services::ModelQuery;
 use super::{genai, litellm, models_dev};
 use crate::failure::{CliError, ExitReason};
-use crate::{environment, exact_json, files, node};
+use crate::{environment, exact_json, files, process};
 
 /// The public catalogues have up to 4 MB.
 const MAX_BYTES: u32 = 64 * 1024 * 1024;
@@ -65,7 +65,7 @@ impl PriceSource {
         }
         let origin = server_of(location).map_err(|why| CliError::new(ExitReason::Usage, why))?;
         let shown = location.split(['?', '#']).next().unwrap_or_default();
-        let body = node::block_on(async {
+        let body = process::block_on(async {
             let host = environment::node_host();
             let done = host.timeout(TIMEOUT, download(&host, location, origin.is_tls())).await;
             done.unwrap_or_else(|_late| Err(format!("no answer in {} s", TIMEOUT.as_secs()))).map_err(|why| {

@@ -11,7 +11,7 @@ use super::source::PriceSource;
 use crate::args::PricesUpdateArgs;
 use crate::exact_json::{items, text};
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::{commands, node, out, sources};
+use crate::{commands, out, process, sources};
 
 /// Maximum faults in an error.
 const MAX_SHOWN: usize = 20;
@@ -31,7 +31,7 @@ pub(super) fn run(options: &PricesUpdateArgs) -> CliResult {
                 failure.message()
             ));
         }
-        node::block_on(async {
+        process::block_on(async {
             runtime::Host::real().sleep(std::time::Duration::from_secs(seconds)).await;
             Ok(())
         })?;
