@@ -10,22 +10,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base::{NodeId, Role};
+use central_admin::console_server::ConsoleConfig;
+use central_admin::listener_certificate::{CERTIFICATE_FILES, CertificateFiles, certificate_files};
 use central_core::yaml::integrations::identifier;
+use central_monitor::webhooks::WebhookConfig;
+use central_oidc::allowed_hosts::AllowedHosts;
+use central_services::acme::config::AcmeConfig;
+use central_services::audit::AuditRetention;
+use central_services::secret_source::SecretSource;
+use central_services::usage::{ClickHouseConfig, KafkaConfig, StoreConfig, UsageRetention};
+use central_services::vault::{NodeLogin, VaultConfig};
 use egress::Origin;
 use settings::scalar::{ADDRESS, FLAG, HOST_PORT, NAME, PATH, REGION_NAME, STRING, Scalar, U64, within};
 use settings::shape::{Field, INTEGER, Shape, TEXT};
 use settings::{FieldReader, HostPort, SettingError, SettingValue, list_faults, range, table, text};
 use wire::control::NodeAddr;
-
-use crate::acme::config::AcmeConfig;
-use crate::allowed_hosts::AllowedHosts;
-use crate::audit::AuditRetention;
-use crate::console::ConsoleConfig;
-use crate::listener_certificate::{CERTIFICATE_FILES, CertificateFiles, certificate_files};
-use crate::secret_source::SecretSource;
-use crate::usage::{ClickHouseConfig, KafkaConfig, StoreConfig, UsageRetention};
-use crate::vault::{NodeLogin, VaultConfig};
-use crate::webhooks::WebhookConfig;
 
 /// Maximum time that a stopping node may wait for calls in progress: one hour.
 const MAX_DRAIN_S: u32 = 3_600;
@@ -69,7 +68,7 @@ pub struct CentralConfig {
     /// PEM file of CAs to trust in all outbound TLS but the mesh's, in addition to the public ones and the system's.
     pub upstream_authorities: Option<PathBuf>,
     /// The tokens and CAs for fetching issuers' keys.
-    pub issuer_credentials: Vec<crate::oidc::IssuerCredential>,
+    pub issuer_credentials: Vec<central_oidc::IssuerCredential>,
     /// The collector for the spans of relayed calls; `None` disables export.
     pub traces: Option<settings::CollectorConfig>,
     /// The members that bootstrap the cluster on its first start; empty on a node that is added later.
@@ -153,13 +152,13 @@ table! {
     /// The listener for monitoring. Default: off.
     metrics: nested(METRICS, metrics);
     /// The listener of the web console. Default: none.
-    console: nested(crate::console::CONSOLE, crate::console::read_config);
+    console: nested(central_admin::console_server::CONSOLE, central_admin::console_server::read_config);
     /// File of the keys that encrypt upstream credentials. Without it, the node can neither store nor use a credential.
     seal_keys: optional(PATH);
     /// PEM file of CAs to trust in all outbound TLS but the mesh's, in addition to the public ones and the system's.
     upstream_authorities: optional(PATH);
     /// Credentials for fetching the keys of issuers that require one, such as a Kubernetes API server.
-    issuer_credentials: each(crate::oidc::CREDENTIAL, crate::oidc::read_credential);
+    issuer_credentials: each(central_oidc::CREDENTIAL, central_oidc::read_credential);
     /// OpenTelemetry tracing of the relayed requests that an edge sampled. Default: off, unless
     /// `OTEL_EXPORTER_OTLP_ENDPOINT` is set.
     traces: nested(settings::COLLECTOR, settings::collector);
@@ -170,15 +169,15 @@ table! {
     /// Retention and export of usage.
     usage: nested(USAGE, usage);
     /// At most 16 receivers of events.
-    webhooks: custom(Shape::List(&Shape::Object(crate::webhooks::WEBHOOK)), crate::webhooks::read_config(fields));
+    webhooks: custom(Shape::List(&Shape::Object(central_monitor::webhooks::WEBHOOK)), central_monitor::webhooks::read_config(fields));
     /// Retention of the audit log.
     audit_retention "audit": nested(AUDIT, audit_retention);
     /// The source of `{vault: …}` secrets. Default: off.
-    vault: nested(crate::vault::VAULT, crate::vault::read_config);
+    vault: nested(central_services::vault::VAULT, central_services::vault::read_config);
     /// This node's login at the Vault server that the mesh's integration names.
-    vault_login: nested(crate::vault::LOGIN, crate::vault::read_login);
+    vault_login: nested(central_services::vault::LOGIN, central_services::vault::read_login);
     /// Certificates for the edges' listeners. Requires `seal_keys`. Default: off.
-    acme: nested(crate::acme::config::ACME, crate::acme::config::read);
+    acme: nested(central_services::acme::config::ACME, central_services::acme::config::read);
     /// Domains, addresses and address ranges that configuration may name. Range: 0 to 1024. Default: every host.
     allowed_hosts: custom(Shape::List(&Shape::Type("string")), AllowedHosts::read(fields));
     {
@@ -274,7 +273,7 @@ table! {
     /// % of the disk, or no limit for a store that release 0.2 or earlier wrote.
     mib "max_mib": optional(range!(u32, 16, 1_073_741_824, within));
     /// Exports receipts to Kafka. Default: off.
-    kafka: nested(crate::usage::kafka::KAFKA, crate::usage::kafka::read_config);
+    kafka: nested(central_services::usage::kafka::KAFKA, central_services::usage::kafka::read_config);
     {
         if is_store && clickhouse == Some(None) {
             fields.invalid("store", "needs the table [usage.clickhouse] with the server's `url`");

@@ -11,10 +11,9 @@ use std::time::Duration;
 use base::{Mono, Name, WallMs};
 use central_core::identities::IdentityCommand;
 use central_core::{Command, CommandReply, EdgeNode};
-
-use crate::identities::NodeIssuer;
-use crate::regions::RegionScheduler;
-use crate::status::StatusCollector;
+use central_monitor::status::StatusCollector;
+use central_services::identities::NodeIssuer;
+use central_services::regions::RegionScheduler;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Twice the time of an election and a new session over 200 ms links.

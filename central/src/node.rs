@@ -15,6 +15,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{NodeId, Role};
+use central_admin::console_server::ConsoleListener;
+use central_admin::integrations::{Integrations, Service, ServiceSettings};
+use central_admin::listener_certificate::ListenerCertificate;
+use central_consensus::{
+    ApplyEvent, Consensus, ConsensusOptions, ConsensusStartError, LogStoreError, MemberChange,
+};
+use central_services::acme::AcmeDelivery;
+use central_services::config_health::ConfigHealth;
+use central_services::metrics::NodeMetrics;
+use central_services::relay::ProviderRelay;
+use central_services::seal::{SealError, SealKeys};
+use central_services::usage::{ClickHouseConfig, UsageService};
 use egress::{Egress, InProcessRelay, UpstreamTls};
 use futures_util::future::BoxFuture;
 use mesh::{CredentialsError, MeshEndpoint, MeshError, NodeCredentials, NodeIdentity};
@@ -24,19 +36,7 @@ use tokio::sync::mpsc;
 use wal::WalError;
 use wire::control::NodeAddr;
 
-use crate::acme::AcmeDelivery;
 use crate::config::CentralConfig;
-use crate::config_health::ConfigHealth;
-use crate::consensus::{
-    ApplyEvent, Consensus, ConsensusOptions, ConsensusStartError, LogStoreError, MemberChange,
-};
-use crate::console::ConsoleListener;
-use crate::integrations::{Integrations, Service, ServiceSettings};
-use crate::listener_certificate::ListenerCertificate;
-use crate::metrics::NodeMetrics;
-use crate::relay::ProviderRelay;
-use crate::seal::{SealError, SealKeys};
-use crate::usage::{ClickHouseConfig, UsageService};
 use tasks::NodeTasks;
 
 /// How long a proposal or read waits for a leader: one election at the longest round-trip time, plus a margin.
@@ -192,7 +192,7 @@ impl CentralNode {
             Some(path) => Some(Arc::new(SealKeys::load(host, path).await?)),
             None => None,
         };
-        if crate::backup::is_interrupted(host, &config.data).await {
+        if central_services::backup::is_interrupted(host, &config.data).await {
             return Err(CentralNodeError::Restoring(config.data.display().to_string()));
         }
         let made = host.disk().create_dir_all(&config.data).await;
@@ -293,7 +293,7 @@ impl CentralNode {
 
     /// A future that renews a further certificate of this machine, as the node does its own.
     pub fn keep_renewed(&self, credentials: NodeCredentials) -> BoxFuture<'static, !> {
-        let issuer = crate::identities::NodeIssuer::new(
+        let issuer = central_services::identities::NodeIssuer::new(
             &self.host,
             &self.consensus,
             &self.endpoint,

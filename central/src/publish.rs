@@ -8,18 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Stamp};
+use central_admin::integrations::Integrations;
+use central_consensus::{ApplyEvent, Consensus};
 use central_core::StateEffect;
+use central_services::acme::AcmeDelivery;
+use central_services::metrics::NodeMetrics;
+use central_services::relay::ProviderRelay;
+use central_services::sessions::{CONFIRMATION_TTL, EdgeSessions, NOT_CONFIRMED};
 use runtime::{Host, Lock, StopToken};
 use tokio::sync::{Notify, mpsc, watch};
 use wire::catalog::{CatalogObject, Change, ObjectId};
 use wire::control::ToEdge;
-
-use crate::acme::AcmeDelivery;
-use crate::consensus::{ApplyEvent, Consensus};
-use crate::integrations::Integrations;
-use crate::metrics::NodeMetrics;
-use crate::relay::ProviderRelay;
-use crate::sessions::{CONFIRMATION_TTL, EdgeSessions, NOT_CONFIRMED};
 
 /// Interval between heartbeats. An edge that misses three looks for another node, and should have one within a second.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);

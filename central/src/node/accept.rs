@@ -3,6 +3,15 @@
 use std::sync::Arc;
 
 use base::{Name, Role};
+use central_consensus::Consensus;
+use central_monitor::status::StatusCollector;
+use central_services::acme::AcmeDelivery;
+use central_services::identities::NodeIssuer;
+use central_services::regions::RegionScheduler;
+use central_services::relay::ProviderRelay;
+use central_services::sessions::EdgeSessions;
+use central_services::sessions::{claims, erasure, spend};
+use central_services::usage::UsageService;
 use mesh::{
     ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError, PeerLinks,
 };
@@ -10,16 +19,6 @@ use runtime::{Host, StopToken};
 use tokio::sync::watch;
 use wire::control::StreamPurpose;
 use wire::regions::LoadDatagram;
-
-use crate::acme::AcmeDelivery;
-use crate::consensus::Consensus;
-use crate::identities::NodeIssuer;
-use crate::regions::RegionScheduler;
-use crate::relay::ProviderRelay;
-use crate::sessions::EdgeSessions;
-use crate::sessions::{claims, erasure, spend};
-use crate::status::StatusCollector;
-use crate::usage::UsageService;
 
 /// Counts the relayed calls in progress.
 #[derive(Clone, Debug)]

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use base::Stamp;
+use central_services::identities::NodeIssuer;
+use central_services::metrics::NodeMetrics;
 use mesh::MeshEndpoint;
 use runtime::{AbortOnDrop, Host};
 use settings::HostPort;
 use tokio::sync::watch;
 
 use crate::config::CentralConfig;
-use crate::identities::NodeIssuer;
-use crate::metrics::NodeMetrics;
 
 /// Gives the endpoint what it needs before the log is available: the saved directory and the members' configured hosts.
 pub(super) async fn prepare(host: &Host, endpoint: &MeshEndpoint, config: &CentralConfig) {

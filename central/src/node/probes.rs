@@ -5,12 +5,11 @@ use std::sync::Arc;
 use axum::Router;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use central_admin::http_server;
+use central_services::metrics::{NodeMetrics, exposition};
+use central_services::sessions::EdgeSessions;
 use http::{HeaderMap, StatusCode};
 use runtime::{Host, StopToken, StreamListener};
-
-use crate::http_server;
-use crate::metrics::{NodeMetrics, exposition};
-use crate::sessions::EdgeSessions;
 
 /// Serves probes until `stop`.
 pub(super) async fn serve(

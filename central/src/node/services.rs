@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use central_admin::AdminState;
+use central_services::acme::{AcmeDelivery, CertificateIssuer};
+use central_services::usage::clickhouse::{ClickHouseExporter, ExportStatus};
+use central_services::usage::kafka::KafkaExporter;
+use central_services::vault::CredentialRefresher;
 use futures_util::FutureExt as _;
 use runtime::{AbortOnDrop, StopToken};
 use tokio::sync::watch;
-
-use crate::acme::{AcmeDelivery, CertificateIssuer};
-use crate::admin::AdminState;
-use crate::usage::clickhouse::{ClickHouseExporter, ExportStatus};
-use crate::usage::kafka::KafkaExporter;
-use crate::vault::CredentialRefresher;
 
 /// Starts the tasks. `shipped` gets the status of the export to ClickHouse.
 pub(super) fn start(

@@ -4,31 +4,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Stamp;
+use central_admin as admin;
+use central_admin::AdminState;
+use central_admin::console_server::ConsoleListener;
+use central_admin::integrations::Integrations;
+use central_admin::listener_certificate::ListenerCertificate;
+use central_monitor::live::LiveView;
+use central_monitor::problems::ProblemList;
+use central_monitor::status::StatusCollector;
+use central_monitor::webhooks::Webhooks;
+use central_services::acme::AcmeDelivery;
+use central_services::audit::AuditLog;
+use central_services::identities::NodeIssuer;
+use central_services::key_sets::KeySetFetcher;
+use central_services::metrics::{MetricSources, NodeMetrics};
+use central_services::regions::RegionScheduler;
+use central_services::sessions::EdgeSessions;
+use central_services::status_feeds::FeedPoller;
+use central_services::usage::clickhouse::ExportStatus;
 use mesh::PeerLinks;
 use runtime::{AbortOnDrop, Host, StopHandle, StopToken, StreamListener, Task};
 use tokio::sync::watch;
 
 use super::accept::{MeshAcceptor, RelayedCalls};
 use super::{CentralNode, identity, probes, services};
-use crate::acme::AcmeDelivery;
-use crate::admin::{self, AdminState};
-use crate::audit::AuditLog;
 use crate::config::CentralConfig;
-use crate::console::ConsoleListener;
-use crate::identities::NodeIssuer;
-use crate::integrations::Integrations;
-use crate::key_sets::KeySetFetcher;
-use crate::listener_certificate::ListenerCertificate;
-use crate::live::LiveView;
-use crate::metrics::{MetricSources, NodeMetrics};
-use crate::problems::ProblemList;
 use crate::publish::{self, EffectPublisher};
-use crate::regions::RegionScheduler;
-use crate::sessions::EdgeSessions;
-use crate::status::StatusCollector;
-use crate::status_feeds::FeedPoller;
-use crate::usage::clickhouse::ExportStatus;
-use crate::webhooks::Webhooks;
 
 /// Interval between checks of the connections to the other members.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -234,9 +235,10 @@ fn start_services(
     tasks.push(host.spawn("live-history", Arc::clone(&admin.live).record_history()).abort_on_drop());
     tasks.push(host.spawn("live-checks", Arc::clone(&admin.live).run_checks()).abort_on_drop());
     tasks.push(host.spawn("problems", Arc::clone(&admin.problems).run(stop.clone())).abort_on_drop());
-    let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
+    let judge =
+        central_services::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
     tasks.push(host.spawn("rollouts", judge).abort_on_drop());
-    tasks.push(host.spawn("removals", crate::removal::run(overview.clone())).abort_on_drop());
+    tasks.push(host.spawn("removals", central_admin::machine_removal::run(overview.clone())).abort_on_drop());
     let expiry = crate::expiry::run(overview.clone(), Arc::clone(&admin.regions), issuer);
     tasks.push(host.spawn("edge-expiry", expiry).abort_on_drop());
     tasks.extend(start_upstream_tasks(admin, config));

@@ -2,79 +2,84 @@
 
 mod acme;
 mod admin;
-pub(crate) mod audit;
-pub(crate) mod backup;
+pub mod audit;
+pub mod backup;
 mod bills;
 mod budgets;
-pub(crate) mod cache;
+pub mod cache;
 mod catalog;
-pub(crate) mod content;
+pub mod content;
 mod context;
 mod diagnostics;
-pub(crate) mod dns;
+pub mod dns;
 mod edit;
-pub(crate) mod events;
-pub(crate) mod guardrails;
-pub(crate) mod identities;
-pub(crate) mod keys;
+pub mod events;
+pub mod guardrails;
+pub mod identities;
+pub mod keys;
 mod ledger;
-pub(crate) mod login;
-pub(crate) mod mcp;
+pub mod login;
+pub mod mcp;
 mod members;
 mod models;
 mod nodes;
-pub(crate) mod objects;
-pub(crate) mod people;
+pub mod objects;
+pub mod people;
 mod pki;
 mod prices;
 mod probe;
-pub(crate) mod regions;
-pub(crate) mod registration;
-pub(crate) mod removal;
-pub(crate) mod requests;
-pub(crate) mod rollback;
-pub(crate) mod rollout;
-pub(crate) mod route;
+pub mod regions;
+pub mod registration;
+pub mod removal;
+pub mod requests;
+pub mod rollback;
+pub mod rollout;
+pub mod route;
 mod serve;
-pub(crate) mod storage;
-pub(crate) mod tree;
+pub mod storage;
+pub mod tree;
 mod usage;
-pub(crate) mod usage_store;
+pub mod usage_store;
 mod validate;
 mod verify;
 
 use clap::{ColorChoice, Parser};
 
-pub(crate) use admin::{AdminArgs, ConfirmArgs, ReportArgs};
+pub(crate) use admin::ConfirmArgs;
+pub use admin::{AdminArgs, ReportArgs};
 pub(crate) use bills::{BillsCheckArgs, BillsCommand};
-pub(crate) use budgets::{CorrectArgs, Leases, LeasesCommand};
+pub use budgets::Leases;
+pub(crate) use budgets::{CorrectArgs, LeasesCommand};
 pub(crate) use catalog::FileArgs;
 pub(crate) use context::{ContextArgs, ContextCommand};
-pub(crate) use diagnostics::{Doctor, Explain};
+pub use diagnostics::{Doctor, Explain};
 pub(crate) use edit::{DeleteArgs, EditArgs, SetArgs};
 pub(crate) use ledger::{LedgerCommand, RefundCrashArgs};
-pub(crate) use members::Members;
+pub use members::Members;
 pub(crate) use models::ModelsCommand;
-pub(crate) use nodes::{Demo, Node, Up};
-pub(crate) use pki::Pki;
-pub(crate) use prices::{
+pub use nodes::{Demo, Node, Up};
+pub use pki::Pki;
+pub use prices::{
     ImportCommand, ImportLitellmArgs, PricedModelArgs, PricesCommand, PricesImportArgs, PricesUpdateArgs,
 };
 pub(crate) use probe::ProbeArgs;
-pub(crate) use serve::{DEFAULT_DATA, DEFAULT_FILE, Init, MESH_PORT, Serve};
-pub(crate) use usage::{OutputFormat, Receipts, RepriceArgs, Usage, UsageFilterArgs};
-pub(crate) use validate::{SchemaArgs, SchemaKind, ValidateArgs};
+pub(crate) use serve::DEFAULT_DATA;
+pub use serve::{DEFAULT_FILE, Init, MESH_PORT, Serve};
+pub(crate) use usage::{OutputFormat, RepriceArgs, UsageFilterArgs};
+pub use usage::{Receipts, Usage};
+pub use validate::SchemaKind;
+pub(crate) use validate::{SchemaArgs, ValidateArgs};
 pub(crate) use verify::VerifyArgs;
 
 /// A multi-region AI gateway.
 #[derive(Debug, Parser)]
 #[command(name = "portolan", version, about, propagate_version = true, after_help = NOTES)]
-pub(crate) struct CliArgs {
+pub struct CliArgs {
     #[command(subcommand)]
-    pub(crate) command: tree::Command,
+    pub command: tree::Command,
     /// When to use colour; auto means on a terminal, unless `NO_COLOR` is set
     #[arg(long, global = true, value_name = "WHEN", default_value = "auto", display_order = 900)]
-    pub(crate) color: ColorChoice,
+    pub color: ColorChoice,
     /// Lets `--context` stand before the command; the parser passes the value on to the command's own option
     #[arg(long = "context", id = "context", global = true, hide = true)]
     _context: Option<String>,

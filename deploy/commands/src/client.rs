@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use base::Mono;
 use bytes::Bytes;
-use central::api::{ErrorResponse, MEMBERS_HEADER};
+use central_api::{ErrorResponse, MEMBERS_HEADER};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
@@ -28,7 +28,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::failure::{CliError, ExitReason};
 use crate::out::progress::show_wait;
-pub(crate) use bearer::Bearer;
+pub use bearer::Bearer;
 use download::Download;
 pub(crate) use members::MemberCache;
 
@@ -44,7 +44,7 @@ const BYTES_PER_SECOND: usize = 256 * 1024;
 const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
 
 /// Admin API client that fails over between central nodes.
-pub(crate) struct AdminClient {
+pub struct AdminClient {
     host: Host,
     nodes: Vec<String>,
     /// The number of `nodes` that the operator gave. The rest were learned.
@@ -57,8 +57,6 @@ pub(crate) struct AdminClient {
     /// `None` if the client has a certificate.
     bearer: Option<Bearer>,
     response_timeout: Duration,
-    /// Whether the next node is asked after one that got no response from an edge.
-    asks_every_node: bool,
     /// The start of the command, if a slow response is to be reported.
     started: Option<Mono>,
 }
@@ -131,11 +129,7 @@ fn is_certificate_rejection(cause: &(dyn Error + 'static)) -> bool {
 
 impl AdminClient {
     /// Creates a client for `nodes` (`host:port`, optionally with `https://`) that presents `credentials`.
-    pub(crate) fn new(
-        host: &Host,
-        nodes: &[String],
-        credentials: &NodeCredentials,
-    ) -> Result<Self, CliError> {
+    pub fn new(host: &Host, nodes: &[String], credentials: &NodeCredentials) -> Result<Self, CliError> {
         let expect = ExpectedPeer::role(base::Role::Central);
         let tls = tls::client_config(credentials, &expect, ALPN).map_err(CliError::local)?;
         Ok(Self::with_trust(host, nodes, vec![ServerTrust::Mesh(TlsConnector::from(Arc::new(tls)))], None))
@@ -152,13 +146,12 @@ impl AdminClient {
             trust,
             bearer,
             response_timeout: RESPONSE_TIMEOUT,
-            asks_every_node: false,
             started: None,
         }
     }
 
     /// The same client, which also tries the members in `cache`, and keeps it current.
-    pub(crate) fn learning(mut self, cache: Option<MemberCache>) -> Self {
+    pub fn learning(mut self, cache: Option<MemberCache>) -> Self {
         let Some(cache) = cache else { return self };
         let mut learned = cache.read();
         learned.members.retain(|member| !self.nodes.contains(member));
@@ -172,18 +165,13 @@ impl AdminClient {
         Self { response_timeout, ..self }
     }
 
-    /// The same client, for a request that another node may answer if the first cannot reach an edge.
-    pub(crate) fn asking_every_node(self) -> Self {
-        Self { asks_every_node: true, ..self }
-    }
-
     /// The same client, for a command that tells its user while it waits.
     pub(crate) fn showing_progress(self) -> Self {
         Self { started: Some(self.host.now()), ..self }
     }
 
     /// The admin address that responded last, or else the first.
-    pub(crate) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         self.nodes.get(self.preferred.load(Ordering::Relaxed)).map_or("", String::as_str)
     }
 
@@ -202,11 +190,11 @@ impl AdminClient {
         nodes
     }
 
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         self.request(Method::GET, path, Bytes::new()).await
     }
 
-    pub(crate) async fn post<T: DeserializeOwned>(
+    pub async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
         body: &(impl Serialize + Sync),
@@ -224,12 +212,12 @@ impl AdminClient {
         self.request(Method::PUT, path, body.into()).await
     }
 
-    pub(crate) async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         self.request(Method::DELETE, path, Bytes::new()).await
     }
 
     /// Begins a `GET` whose response is streamed instead of buffered.
-    pub(crate) async fn download(&self, path: &str) -> Result<Download, CliError> {
+    pub async fn download(&self, path: &str) -> Result<Download, CliError> {
         let request = AdminRequest { method: Method::GET, path, body: Bytes::new(), is_download: true };
         Ok(Box::pin(self.send(&request)).await?.rest)
     }
@@ -280,7 +268,7 @@ impl AdminClient {
                         unresponsive = unresponsive.or_else(|| unresponsive_error(&body));
                     }
                     outage = outage.or_else(|| clickhouse_error(&body));
-                    if unresponsive.is_some() && !self.asks_every_node {
+                    if unresponsive.is_some() {
                         break;
                     }
                     error_message(status, &body)

@@ -13,7 +13,7 @@ pub(crate) fn will_ask(yes: bool) -> bool {
 }
 
 /// Asks `question`, which ends in a question mark, and fails unless the answer is yes.
-pub(crate) fn confirm(question: &str, yes: bool) -> CliResult {
+pub fn confirm(question: &str, yes: bool) -> CliResult {
     if !will_ask(yes) {
         return Ok(());
     }

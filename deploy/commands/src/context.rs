@@ -19,9 +19,9 @@ use crate::args::{AdminArgs, DEFAULT_DATA};
 use crate::client::{Bearer, MemberCache};
 use crate::failure::{CliError, ExitReason};
 use crate::files::MESH_INFO_FILE;
-use crate::serve::directory::ServeDirectory;
+use crate::gateway::directory::ServeDirectory;
 use crate::{environment, files};
-pub(crate) use command::run;
+pub use command::run;
 use file::{Connection, ContextFile};
 use session::StoredSession;
 
@@ -31,25 +31,25 @@ const CREDENTIALS: &str = "PORTOLAN_CREDENTIALS";
 const CONTEXT: &str = "PORTOLAN_CONTEXT";
 const CA: &str = "PORTOLAN_CA";
 pub(crate) const TOKEN: &str = "PORTOLAN_TOKEN";
-pub(crate) const DATA: &str = "PORTOLAN_DATA";
+pub const DATA: &str = "PORTOLAN_DATA";
 const VARIABLES: [&str; 6] = [MESH, ADMIN, CREDENTIALS, CONTEXT, CA, TOKEN];
 
 /// The file of learned members in a data directory.
 const MEMBERS_FILE: &str = "members.json";
 
 /// Looks up an environment variable. Only a token may be empty.
-pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+pub type Variables<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
 /// The admin addresses of a mesh, and the way to authenticate there.
-pub(crate) struct MeshAccess {
-    pub(crate) admin: Vec<String>,
-    pub(crate) identity: Identity,
+pub struct MeshAccess {
+    pub admin: Vec<String>,
+    pub identity: Identity,
     /// `None` if a flag or a variable gave the addresses, which are then the only ones used.
-    pub(crate) members: Option<MemberCache>,
+    pub members: Option<MemberCache>,
 }
 
 /// An operator's credentials.
-pub(crate) enum Identity {
+pub enum Identity {
     /// The directory of a certificate.
     Certificate(PathBuf),
     /// A token, and the file of the CAs that verify central.
@@ -64,7 +64,7 @@ struct MeshInfo {
 }
 
 /// Finds the selected mesh, and fails if there is none.
-pub(crate) fn resolve(reach: &AdminArgs) -> Result<MeshAccess, CliError> {
+pub fn resolve(reach: &AdminArgs) -> Result<MeshAccess, CliError> {
     select(reach, &variable)?.ok_or_else(|| {
         CliError::local("no gateway runs in this directory, and no mesh was specified").hint(
             "run `portolan serve` here, or add --mesh DIR for the data directory of `serve` or `up`, or --admin HOST:PORT,… and \
@@ -74,7 +74,7 @@ pub(crate) fn resolve(reach: &AdminArgs) -> Result<MeshAccess, CliError> {
 }
 
 /// The data directory by which the mesh is selected, if it is; its process need not be running.
-pub(crate) fn mesh_directory(reach: &AdminArgs) -> Result<Option<PathBuf>, CliError> {
+pub fn mesh_directory(reach: &AdminArgs) -> Result<Option<PathBuf>, CliError> {
     Ok(merge(reach, &variable, token(reach, &variable).is_none())?.0.mesh)
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use runtime::{Environment, Host};
 
 /// The value of a variable; `None` if it is unset or empty.
-pub(crate) fn variable(name: &str) -> Option<OsString> {
+pub fn variable(name: &str) -> Option<OsString> {
     variable_or_empty(name).filter(|value| !value.is_empty())
 }
 
@@ -17,7 +17,7 @@ pub(crate) fn variable_or_empty(name: &str) -> Option<OsString> {
 }
 
 /// Returns the host of a node, raises its limit of open files, and logs the settings that cannot be used.
-pub(crate) fn node_host() -> Host {
+pub fn node_host() -> Host {
     runtime::open_files::raise();
     #[expect(clippy::disallowed_methods, reason = "the executable reads the environment here")]
     let variables = std::env::vars_os()

@@ -11,7 +11,7 @@ const GUARD_DIGITS: usize = 9;
 const FLOAT_NOISE_DIVISOR: u128 = 1_000_000_000_000_000;
 
 /// Parses one JSON value, or several in a row as in JSON Lines.
-pub(crate) fn parse(text: &str) -> Result<Vec<Value>, serde_json::Error> {
+pub fn parse(text: &str) -> Result<Vec<Value>, serde_json::Error> {
     let text = text.trim_start_matches('\u{feff}');
     // The unchanged text gives errors their true columns.
     serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().try_for_each(|one| one.map(drop))?;
@@ -42,7 +42,7 @@ fn quote_numbers(json: &str) -> String {
     quoted
 }
 
-pub(crate) fn from_yaml(value: &SettingValue) -> Value {
+pub fn from_yaml(value: &SettingValue) -> Value {
     match &value.kind {
         ValueKind::Null => Value::Null,
         ValueKind::Bool(flag) => Value::Bool(*flag),
@@ -55,7 +55,7 @@ pub(crate) fn from_yaml(value: &SettingValue) -> Value {
 }
 
 /// The billionths in `value` × 10^`exponent`, rounded up; `None` unless it is a number that is not negative and fits.
-pub(crate) fn nano(value: &Value, exponent: i8) -> Option<u64> {
+pub fn nano(value: &Value, exponent: i8) -> Option<u64> {
     let plain = decimal::normalize(value.as_str()?.trim())?;
     let shifted = decimal::normalize(&format!("{plain}e{exponent}"))?;
     let (whole, fraction) = shifted.split_once('.').unwrap_or((&shifted, ""));
@@ -68,21 +68,21 @@ pub(crate) fn nano(value: &Value, exponent: i8) -> Option<u64> {
 }
 
 /// A whole number, also if it is written as `256000.0` or `1e6`.
-pub(crate) fn whole(value: &Value) -> Option<u64> {
+pub fn whole(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| decimal::normalize(value.as_str()?.trim())?.parse().ok())
 }
 
-pub(crate) fn text<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
+pub fn text<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
 }
 
 /// The items of a list; none for any other value.
-pub(crate) fn items(value: Option<&Value>) -> &[Value] {
+pub fn items(value: Option<&Value>) -> &[Value] {
     value.and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
 /// The fields of a mapping; none for any other value.
-pub(crate) fn entries(value: Option<&Value>) -> impl Iterator<Item = (&str, &Value)> {
+pub fn entries(value: Option<&Value>) -> impl Iterator<Item = (&str, &Value)> {
     value.and_then(Value::as_object).into_iter().flatten().map(|(name, value)| (name.as_str(), value))
 }
 

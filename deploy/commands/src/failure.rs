@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 /// Exit codes. Scripts depend on these values, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ExitReason {
+pub enum ExitReason {
     /// A local error.
     Failed = 1,
     /// Invalid arguments. The argument parser exits with the same code.
@@ -24,7 +24,7 @@ pub(crate) enum ExitReason {
 
 /// The error of a failed command.
 #[derive(Debug)]
-pub(crate) struct CliError {
+pub struct CliError {
     exit: ExitReason,
     message: String,
     hint: Option<String>,
@@ -33,11 +33,11 @@ pub(crate) struct CliError {
     /// Whether the message is the admin API's, which names its fields and not the command's flags.
     names_api_fields: bool,
     /// Whether a node's process is to start again.
-    pub(crate) restarts: bool,
+    pub restarts: bool,
 }
 
 impl CliError {
-    pub(crate) fn new(exit: ExitReason, message: impl Display) -> Self {
+    pub fn new(exit: ExitReason, message: impl Display) -> Self {
         Self {
             exit,
             message: message.to_string(),
@@ -49,12 +49,12 @@ impl CliError {
     }
 
     /// A local error (exit code 1).
-    pub(crate) fn local(message: impl Display) -> Self {
+    pub fn local(message: impl Display) -> Self {
         Self::new(ExitReason::Failed, message)
     }
 
     /// A node cannot go on without a new process.
-    pub(crate) fn restart(message: impl Display) -> Self {
+    pub fn restart(message: impl Display) -> Self {
         Self { restarts: true, ..Self::local(message) }
     }
 
@@ -64,7 +64,7 @@ impl CliError {
     }
 
     /// Replaces the message of an [`Self::invalid_request`], unless `reword` returns `None`.
-    pub(crate) fn reword_api_message(self, reword: impl FnOnce(&str) -> Option<String>) -> Self {
+    pub fn reword_api_message(self, reword: impl FnOnce(&str) -> Option<String>) -> Self {
         match self.names_api_fields.then(|| reword(&self.message)).flatten() {
             Some(message) => Self { message, ..self },
             None => self,
@@ -72,31 +72,31 @@ impl CliError {
     }
 
     /// Adds a hint on how to fix the error.
-    pub(crate) fn hint(mut self, hint: impl Display) -> Self {
+    pub fn hint(mut self, hint: impl Display) -> Self {
         self.hint = Some(hint.to_string());
         self
     }
 
-    pub(crate) fn has_reason(&self, exit: ExitReason) -> bool {
+    pub fn has_reason(&self, exit: ExitReason) -> bool {
         self.exit == exit
     }
 
     /// The message without the hint.
-    pub(crate) fn message(&self) -> &str {
+    pub fn message(&self) -> &str {
         &self.message
     }
 
     /// Marks the error as already printed, so that it only sets the exit code.
-    pub(crate) fn reported(mut self) -> Self {
+    pub fn reported(mut self) -> Self {
         self.reported = true;
         self
     }
 
-    pub(crate) fn is_reported(&self) -> bool {
+    pub fn is_reported(&self) -> bool {
         self.reported
     }
 
-    pub(crate) fn exit_code(&self) -> ExitCode {
+    pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(self.exit as u8)
     }
 }
@@ -111,4 +111,4 @@ impl Display for CliError {
     }
 }
 
-pub(crate) type CliResult = Result<(), CliError>;
+pub type CliResult = Result<(), CliError>;

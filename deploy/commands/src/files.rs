@@ -19,18 +19,18 @@ use crate::out;
 const MAX_TEXT_BYTES: u64 = 1 << 30;
 
 /// File that describes the running mesh to programs.
-pub(crate) const MESH_INFO_FILE: &str = "mesh.json";
+pub const MESH_INFO_FILE: &str = "mesh.json";
 
 /// Read permissions of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadAccess {
+pub enum ReadAccess {
     All,
     /// For secrets.
     Owner,
 }
 
 /// Replaces a file atomically.
-pub(crate) fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), CliError> {
+pub fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), CliError> {
     let failed = |error: io::Error| unwritable(path, &error);
     let mut file = create_temp(path, access).map_err(failed)?;
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
@@ -61,7 +61,7 @@ fn create_temp(path: &Path, access: ReadAccess) -> io::Result<fs::File> {
 }
 
 /// Replaces a user's file atomically. It may hold secrets, so it keeps its owner and mode; a symbolic link stays one.
-pub(crate) fn rewrite(path: &Path, text: &str) -> Result<(), CliError> {
+pub fn rewrite(path: &Path, text: &str) -> Result<(), CliError> {
     let replace = || -> io::Result<()> {
         let target = fs::canonicalize(path)?;
         let old = fs::metadata(&target)?;
@@ -76,7 +76,7 @@ pub(crate) fn rewrite(path: &Path, text: &str) -> Result<(), CliError> {
 }
 
 /// Creates a file that is readable by all. An existing file is an error, and stays as it is.
-pub(crate) fn create(path: &Path, text: &str) -> Result<(), CliError> {
+pub fn create(path: &Path, text: &str) -> Result<(), CliError> {
     let created = OpenOptions::new().write(true).create_new(true).mode(0o644).open(path);
     created.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => CliError::local(format!("{} already exists", path.display()))
@@ -85,33 +85,33 @@ pub(crate) fn create(path: &Path, text: &str) -> Result<(), CliError> {
     })
 }
 
-pub(crate) fn exists(path: &Path) -> bool {
+pub fn exists(path: &Path) -> bool {
     path.exists()
 }
 
 /// Whether nothing is at `path`. False for a broken link, and in a directory that cannot be read.
-pub(crate) fn is_absent(path: &Path) -> bool {
+pub fn is_absent(path: &Path) -> bool {
     fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-pub(crate) fn is_dir(path: &Path) -> bool {
+pub fn is_dir(path: &Path) -> bool {
     path.is_dir()
 }
 
 /// The permission bits of a file.
 #[cfg(test)]
-pub(crate) fn mode(path: &Path) -> u32 {
+pub fn mode(path: &Path) -> u32 {
     use std::os::unix::fs::PermissionsExt as _;
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
 /// Whether a path is a file, or a directory that is not known to be empty.
-pub(crate) fn has_content(path: &Path) -> bool {
+pub fn has_content(path: &Path) -> bool {
     path.exists() && !fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 /// Checks that a file can be read, without loading it.
-pub(crate) fn check_readable(path: &Path) -> Result<(), CliError> {
+pub fn check_readable(path: &Path) -> Result<(), CliError> {
     let first_byte = fs::File::open(path).and_then(|file| file.take(1).read_to_end(&mut Vec::new()));
     first_byte.map(drop).map_err(|error| unreadable(&path.display(), &error))
 }
@@ -122,7 +122,7 @@ pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, CliError> {
 }
 
 /// Reads a text file.
-pub(crate) fn read(path: &Path) -> Result<String, CliError> {
+pub fn read(path: &Path) -> Result<String, CliError> {
     read_limited(path, MAX_TEXT_BYTES)
 }
 
@@ -136,13 +136,13 @@ pub(crate) fn read_authorities(path: &Path) -> Result<String, CliError> {
 }
 
 /// Like [`read`], for a file of at most `max_bytes`.
-pub(crate) fn read_limited(path: &Path, max_bytes: u64) -> Result<String, CliError> {
+pub fn read_limited(path: &Path, max_bytes: u64) -> Result<String, CliError> {
     let file = fs::File::open(path).map_err(|error| unreadable(&path.display(), &error))?;
     read_from(&path.display(), file, max_bytes)
 }
 
 /// Like [`read_limited`], for a file that holds one secret.
-pub(crate) fn read_secret(path: &Path, max_bytes: u64) -> Result<String, CliError> {
+pub fn read_secret(path: &Path, max_bytes: u64) -> Result<String, CliError> {
     let text = read_limited(path, max_bytes)?;
     let secret = egress::secret_file::parse(path, &text);
     secret.map(str::to_owned).map_err(|why| CliError::new(ExitReason::Invalid, why))
@@ -172,7 +172,7 @@ fn unreadable(name: &dyn Display, error: &io::Error) -> CliError {
 }
 
 /// Removes a file; succeeds if it does not exist.
-pub(crate) fn remove(path: &Path) -> Result<(), CliError> {
+pub fn remove(path: &Path) -> Result<(), CliError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(CliError::local(format!("cannot remove {}: {error}", path.display())))
@@ -182,7 +182,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), CliError> {
 }
 
 /// Removes a directory with its content; succeeds if it does not exist.
-pub(crate) fn remove_tree(path: &Path) -> Result<(), CliError> {
+pub fn remove_tree(path: &Path) -> Result<(), CliError> {
     if !path.exists() {
         return Ok(());
     }
@@ -191,7 +191,7 @@ pub(crate) fn remove_tree(path: &Path) -> Result<(), CliError> {
 }
 
 /// Makes the entries of a directory survive a power failure.
-pub(crate) async fn sync_dir(host: &runtime::Host, dir: &Path) -> Result<(), CliError> {
+pub async fn sync_dir(host: &runtime::Host, dir: &Path) -> Result<(), CliError> {
     let synced = host.disk().sync_dir(dir).await;
     synced.map_err(|error| CliError::local(format!("cannot sync {}: {error}", dir.display())))
 }
@@ -202,13 +202,13 @@ pub(crate) fn remove_empty_dir(path: &Path) {
 }
 
 /// Creates a directory and its parents.
-pub(crate) fn make_dir(path: &Path) -> Result<(), CliError> {
+pub fn make_dir(path: &Path) -> Result<(), CliError> {
     fs::create_dir_all(path)
         .map_err(|error| CliError::local(format!("cannot create directory {}: {error}", path.display())))
 }
 
 /// Creates a directory and its parents with owner-only access.
-pub(crate) fn make_private_dir(path: &Path) -> Result<(), CliError> {
+pub fn make_private_dir(path: &Path) -> Result<(), CliError> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -217,7 +217,7 @@ pub(crate) fn make_private_dir(path: &Path) -> Result<(), CliError> {
 }
 
 /// Lists the names in a directory; empty if it does not exist.
-pub(crate) fn list(dir: &Path) -> Result<Vec<String>, CliError> {
+pub fn list(dir: &Path) -> Result<Vec<String>, CliError> {
     let failed = |error: io::Error| CliError::local(format!("cannot list {}: {error}", dir.display()));
     match fs::read_dir(dir) {
         Ok(entries) => entries
@@ -229,7 +229,7 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<String>, CliError> {
 }
 
 /// Opens a log file for appending.
-pub(crate) fn append(path: &Path) -> Result<fs::File, CliError> {
+pub fn append(path: &Path) -> Result<fs::File, CliError> {
     OpenOptions::new()
         .append(true)
         .create(true)

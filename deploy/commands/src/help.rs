@@ -38,7 +38,7 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 const MAX_EXAMPLES: usize = 6;
 
 /// Parses the process's arguments. The error is either help to print or a usage error.
-pub(crate) fn parse(arguments: &[OsString]) -> Result<CliArgs, clap::Error> {
+pub fn parse(arguments: &[OsString]) -> Result<CliArgs, clap::Error> {
     let mut command = grouped(tree()).color(color_choice(arguments));
     let arguments = protect_negated_terms(arguments);
     let matches = command.try_get_matches_from_mut(&arguments).map_err(|error| {
@@ -66,7 +66,7 @@ fn protect_negated_terms(arguments: &[OsString]) -> Vec<OsString> {
 
 /// Rewrites a message of the admin API that starts with `FIELD:` or `FIELD=`, so that it names the flags of the command
 /// in `arguments`. `None` if that command has no argument for the field.
-pub(crate) fn name_flags(arguments: &[OsString], message: &str) -> Option<String> {
+pub fn name_flags(arguments: &[OsString], message: &str) -> Option<String> {
     let mut root = CliArgs::command();
     let all_matches = root.try_get_matches_from_mut(protect_negated_terms(arguments)).ok()?;
     let mut command = &root;
@@ -177,14 +177,14 @@ fn grouped(command: Command) -> Command {
 }
 
 /// `portolan completions`.
-pub(crate) fn completions(shell: clap_complete::Shell) {
+pub fn completions(shell: clap_complete::Shell) {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut tree(), "portolan", &mut script);
     out::document(&String::from_utf8_lossy(&script));
 }
 
 /// `portolan man`: writes one page per command into `dir`.
-pub(crate) fn man(dir: &Path) -> CliResult {
+pub fn man(dir: &Path) -> CliResult {
     files::make_dir(dir)?;
     let mut command = tree().disable_help_subcommand(true);
     command.build();

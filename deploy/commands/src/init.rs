@@ -4,15 +4,15 @@
 
 use std::path::Path;
 
+use crate::admin::objects::providers::DetectedProvider;
 use crate::args::{DEFAULT_FILE, Init};
-use crate::commands::objects::providers::DetectedProvider;
 use crate::failure::CliResult;
 use crate::{files, names, out, pki, process};
 
 /// The model of the example request if the environment has no provider's key.
 const FALLBACK_MODEL: &str = "gpt-5-mini";
 
-pub(crate) fn run(arguments: &Init) -> CliResult {
+pub fn run(arguments: &Init) -> CliResult {
     process::block_on(async {
         let key = format!("sk-portolan-{}", pki::random_hex(&crate::environment::node_host()));
         let providers = DetectedProvider::all();
@@ -61,7 +61,7 @@ fn next_steps(path: &Path, key: &str, providers: &[DetectedProvider], model: &st
 }
 
 /// A request to paste into a shell.
-pub(crate) fn example_request(url: &str, key: &str, model: &str) -> String {
+pub fn example_request(url: &str, key: &str, model: &str) -> String {
     format!(
         "curl {url}/v1/chat/completions -H \"authorization: Bearer {key}\" \\\n    \
          -H 'content-type: application/json' -d '{{\"model\": \"{model}\", \"messages\": [{{\"role\": \"user\", \"content\": \"Hello\"}}]}}'"

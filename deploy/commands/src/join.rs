@@ -25,7 +25,7 @@ use crate::{out, process};
 const TOKEN_VARIABLE: &str = "PORTOLAN_JOIN_TOKEN";
 /// The key of a join that has not completed.
 const PENDING_KEY_FILE: &str = "joining.key";
-pub(crate) const MAX_TOKEN_FILE_BYTES: u64 = 16 * 1024;
+pub const MAX_TOKEN_FILE_BYTES: u64 = 16 * 1024;
 /// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 8;
 /// Delay between the attempts at successive addresses, so that usually only one central node is asked.
@@ -33,12 +33,12 @@ const STAGGER: Duration = Duration::from_millis(300);
 /// Delay between rounds over all central nodes.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-pub(crate) const CLOCK_HINT: &str =
+pub const CLOCK_HINT: &str =
     "correct this machine's clock, as with `timedatectl set-ntp true`, and repeat the command";
 
 /// The reason why no central node granted a join.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum JoinFailure {
+pub enum JoinFailure {
     #[error("central refused the join: {0}")]
     Refused(String),
     #[error("no node has a central certificate from the token's CA, so the token was not sent\n  {0}")]
@@ -50,7 +50,7 @@ pub(crate) enum JoinFailure {
     Unavailable(String),
 }
 
-pub(crate) fn run(options: &JoinArgs) -> CliResult {
+pub fn run(options: &JoinArgs) -> CliResult {
     process::block_on(async {
         let host = Host::real();
         check_holder(options)?;
@@ -75,7 +75,7 @@ fn check_holder(options: &JoinArgs) -> CliResult {
 }
 
 /// The identity in a directory's certificate, also if that has expired.
-pub(crate) fn holder(dir: &Path) -> Option<NodeIdentity> {
+pub fn holder(dir: &Path) -> Option<NodeIdentity> {
     let certificate = files::read(&dir.join(CERTIFICATE_FILE)).ok()?;
     NodeIdentity::from_certificate(&pki::first_certificate(&certificate).ok()?).ok()
 }
@@ -152,7 +152,7 @@ fn explain(failure: &JoinFailure) -> CliError {
 }
 
 /// Checks a granted certificate, and writes the files of a node into `dir`.
-pub(crate) async fn store_credentials(
+pub async fn store_credentials(
     host: &Host,
     dir: &Path,
     certificate: &str,
@@ -173,7 +173,7 @@ pub(crate) async fn store_credentials(
 }
 
 /// Asks the nodes at `central` in rounds, none of which begins after `wait`. Returns the first grant.
-pub(crate) async fn redeem(
+pub async fn redeem(
     host: &Host,
     central: &[HostPort],
     wait: Duration,

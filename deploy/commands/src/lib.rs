@@ -1,55 +1,30 @@
-//! The `portolan` executable: runs a node, a demo mesh on this machine, or an operator command.
+//! The operator's command line: the tree of commands ([`args`]), and every command that needs no node's code.
 //!
-//! Exit codes: 0 success; 1 local error; 2 invalid arguments; 3 invalid files or configuration (nothing was changed); 4
-//! no central node is reachable; 5 the mesh rejected the request; 6 a check found a problem.
+//! [`admin`] has the commands that call the admin API through [`client`].
 
-mod args;
-mod client;
-mod commands;
-mod confirm;
-mod context;
-mod dispatch;
-mod doctor;
-mod environment;
-mod exact_json;
-mod failure;
-mod files;
-mod help;
-mod import;
-mod init;
-mod join;
-mod models;
-mod names;
-mod node;
-mod oauth;
-mod out;
-mod pki;
-mod probe;
-mod process;
-mod register;
-mod schemas;
-mod serve;
-mod sources;
-mod tokenizer;
-mod up;
-mod validate;
-mod yaml_text;
-
-use std::process::ExitCode;
-
-/// Runs the executable with this process's arguments.
-pub fn main() -> ExitCode {
-    let words: Vec<_> = std::env::args_os().collect();
-    let arguments = help::parse(&words).unwrap_or_else(|error| error.exit());
-    out::style::init(arguments.color);
-    match dispatch::run(arguments.command) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            let failure = failure.reword_api_message(|message| help::name_flags(&words, message));
-            if !failure.is_reported() {
-                out::stderr_line(&failure);
-            }
-            failure.exit_code()
-        }
-    }
-}
+pub mod admin;
+pub mod args;
+pub mod bills;
+pub mod client;
+pub mod confirm;
+pub mod context;
+pub mod environment;
+pub mod exact_json;
+pub mod failure;
+pub mod files;
+pub mod gateway;
+pub mod help;
+pub mod init;
+pub mod join;
+pub mod models;
+pub mod names;
+pub(crate) mod oauth;
+pub mod out;
+pub mod pki;
+pub mod probe;
+pub mod process;
+pub mod register;
+pub mod schemas;
+pub mod sources;
+pub mod tokenizer;
+pub mod validate;

@@ -20,7 +20,7 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
 use fixture::MappingFixture;
 
-pub(crate) fn run(command: &ModelsCommand, as_json: bool) -> CliResult {
+pub fn run(command: &ModelsCommand, as_json: bool) -> CliResult {
     match command {
         ModelsCommand::Available { source, reach } => available::run(source, reach, as_json),
         ModelsCommand::Verify(arguments) => verify::run(arguments, as_json),
@@ -82,7 +82,7 @@ fn traits_json(catalog: &Catalog) -> Value {
 }
 
 /// `portolan models dialects`. In JSON, each row of the table is an object with the column headings as keys.
-pub(crate) fn dialects(as_json: bool) {
+pub fn dialects(as_json: bool) {
     let table = dialect::support_table();
     if !as_json {
         return out::raw(&table);

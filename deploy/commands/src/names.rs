@@ -8,7 +8,7 @@ use unicode_normalization::char::is_combining_mark;
 const MAX_STEM_CHARS: usize = 40;
 
 /// A valid name for `text`: the text itself if it is one. If letters are lost, a digest keeps different texts apart.
-pub(crate) fn identifier(text: &str) -> String {
+pub fn identifier(text: &str) -> String {
     if text.parse::<Name>().is_ok() {
         return text.to_owned();
     }
@@ -23,7 +23,7 @@ pub(crate) fn identifier(text: &str) -> String {
     format!("{}-{digest}", if stem.is_empty() { "id" } else { stem.as_str() })
 }
 
-pub(crate) fn sha256_hex(text: &str) -> String {
+pub fn sha256_hex(text: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

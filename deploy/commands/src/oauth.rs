@@ -3,15 +3,15 @@
 
 pub(crate) mod brokered;
 #[cfg(test)]
-pub(crate) mod tests;
+pub mod tests;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::WallMs;
-use central::api::{DeviceCode, SignInIssuer};
-use central::oidc::{
+use central_api::{DeviceCode, SignInIssuer};
+use central_oidc::{
     DEVICE_GRANT, IssuerClient, OAuthError, POLL_STEP_S, code_challenge, read_device_code, seconds, text,
 };
 use egress::HttpClient;
@@ -39,7 +39,7 @@ pub(crate) struct Session {
     pub(crate) access_token: String,
     pub(crate) refresh_token: Option<String>,
     pub(crate) renew_at: WallMs,
-    pub(crate) expires: WallMs,
+    pub expires: WallMs,
 }
 
 impl fmt::Debug for Session {

@@ -3,8 +3,8 @@
 //! Control characters are escaped here, so no caller can pass them on. A closed pipe (`portolan config show | head`) is not an
 //! error.
 
-pub(crate) mod progress;
-pub(crate) mod style;
+pub mod progress;
+pub mod style;
 mod table;
 
 use std::borrow::Cow;
@@ -16,7 +16,7 @@ use clap::builder::styling::Style;
 use settings::escape_controls;
 use time::OffsetDateTime;
 
-pub(crate) use table::Table;
+pub use table::Table;
 
 /// The argument values that contain a line break. In a message, their line breaks are not the message's own.
 static MULTILINE_ARGUMENTS: LazyLock<Vec<String>> = LazyLock::new(|| {
@@ -29,12 +29,12 @@ static MULTILINE_ARGUMENTS: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 /// Prints a result followed by a newline.
-pub(crate) fn line(text: impl Display) {
+pub fn line(text: impl Display) {
     raw(&format!("{text}\n"));
 }
 
 /// Prints a result as JSON.
-pub(crate) fn json(value: &serde_json::Value) {
+pub fn json(value: &serde_json::Value) {
     line(format_args!("{value:#}"));
 }
 
@@ -44,23 +44,23 @@ pub(crate) fn styled_line(style: Style, text: &str) {
 }
 
 /// Prints a result without adding a newline.
-pub(crate) fn raw(text: &str) {
+pub fn raw(text: &str) {
     write_stdout(&sanitize(text));
 }
 
 /// Like [`raw`], for a caller that must know that the text was written.
-pub(crate) fn checked(text: &str) -> io::Result<()> {
+pub fn checked(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(sanitize(text).as_bytes()).and_then(|()| out.flush())
 }
 
 /// Prints a file's content: unchanged to a pipe or a file, and escaped to a terminal.
-pub(crate) fn document(text: &str) {
+pub fn document(text: &str) {
     if io::stdout().is_terminal() { raw(text) } else { write_stdout(text) }
 }
 
 /// Prints a line to standard error, highlighting the labels `error:`, `warning:` and `hint:`.
-pub(crate) fn stderr_line(text: impl Display) {
+pub fn stderr_line(text: impl Display) {
     let labels = [("error:", style::BAD), ("warning:", style::WARNING), ("hint:", style::HINT)];
     let highlight = |line: &str| {
         let labelled = labels.iter().find_map(|(label, color)| {
@@ -80,7 +80,7 @@ fn write_stdout(text: &str) {
 }
 
 /// Escapes all control characters except the text's own line breaks.
-pub(crate) fn sanitize(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     sanitize_quoting(text, &MULTILINE_ARGUMENTS)
 }
 
@@ -93,14 +93,14 @@ fn sanitize_quoting(text: &str, quoted: &[String]) -> String {
 }
 
 /// Quotes a path for a shell if necessary.
-pub(crate) fn shell_quote(path: &std::path::Path) -> String {
+pub fn shell_quote(path: &std::path::Path) -> String {
     let text = path.display().to_string();
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%=".contains(c);
     if text.chars().all(plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
 
 /// Formats Unix milliseconds as a UTC date and time.
-pub(crate) fn utc(ms: u64) -> String {
+pub fn utc(ms: u64) -> String {
     let at = i64::try_from(ms / 1_000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
     at.map_or_else(
         || format!("{ms} ms"),

@@ -14,8 +14,8 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 
+use crate::admin::operator;
 use crate::args::Pki;
-use crate::commands::operator;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::{self, ReadAccess};
 use crate::out::utc;
@@ -24,12 +24,12 @@ use crate::{out, process};
 const CA_KEY: &str = "ca.key";
 const LISTENERS_CA: &str = "listeners-ca.pem";
 const LISTENERS_CA_KEY: &str = "listeners-ca.key";
-pub(crate) const LISTENER: &str = "listener.pem";
-pub(crate) const LISTENER_KEY: &str = "listener.key";
+pub const LISTENER: &str = "listener.pem";
+pub const LISTENER_KEY: &str = "listener.key";
 
-pub(crate) fn run(command: Pki, as_json: bool) -> CliResult {
+pub fn run(command: Pki, as_json: bool) -> CliResult {
     match &command {
-        Pki::Delegate(options) => return crate::commands::identities::run_delegate(options),
+        Pki::Delegate(options) => return crate::admin::identities::run_delegate(options),
         Pki::Operator { name, out, days, report } => return operator::issue(name, out, *days, report),
         Pki::Renew { days, report } => return operator::renew(*days, report),
         _offline => {}
@@ -84,27 +84,27 @@ fn perform(host: &Host, command: Pki, as_json: bool) -> CliResult {
 }
 
 /// Whether `dir` contains a CA.
-pub(crate) fn exists(dir: &Path) -> bool {
+pub fn exists(dir: &Path) -> bool {
     files::exists(&dir.join(CA_KEY))
 }
 
 /// Reads the CA for nodes in `dir`.
-pub(crate) fn node_authority(dir: &Path) -> Result<IssuedCertificate, CliError> {
+pub fn node_authority(dir: &Path) -> Result<IssuedCertificate, CliError> {
     load(dir, CA_FILE, CA_KEY)
 }
 
 /// Whether [`init`] has finished in `dir`. It writes the mesh's name last.
-pub(crate) fn is_complete(dir: &Path) -> bool {
+pub fn is_complete(dir: &Path) -> bool {
     files::exists(&dir.join("mesh"))
 }
 
 /// Lets [`init`] run again after it was interrupted.
-pub(crate) fn discard_incomplete(dir: &Path) -> CliResult {
+pub fn discard_incomplete(dir: &Path) -> CliResult {
     files::remove(&dir.join(CA_KEY))
 }
 
 /// Creates the CAs of a mesh in `dir`.
-pub(crate) fn init(host: &Host, dir: &Path, mesh: &Name, validity: Duration) -> CliResult {
+pub fn init(host: &Host, dir: &Path, mesh: &Name, validity: Duration) -> CliResult {
     if exists(dir) {
         let hint = "choose another --dir, or rotate this CA with `portolan nodes pki rotate --authority`";
         return Err(CliError::local(format!("{} already contains a CA", dir.display())).hint(hint));
@@ -119,13 +119,7 @@ pub(crate) fn init(host: &Host, dir: &Path, mesh: &Name, validity: Duration) -> 
 }
 
 /// Issues credentials for a node or an operator into `to`.
-pub(crate) fn issue(
-    host: &Host,
-    dir: &Path,
-    identity: &NodeIdentity,
-    to: &Path,
-    validity: Duration,
-) -> CliResult {
+pub fn issue(host: &Host, dir: &Path, identity: &NodeIdentity, to: &Path, validity: Duration) -> CliResult {
     let authority = load(dir, CA_FILE, CA_KEY)?;
     files::make_dir(to)?;
     let issued = pki::issue(host, &authority, identity, validity).map_err(pki_error)?;
@@ -134,13 +128,7 @@ pub(crate) fn issue(
 }
 
 /// Issues a listener certificate into `to`.
-pub(crate) fn listener(
-    host: &Host,
-    dir: &Path,
-    names: &[String],
-    to: &Path,
-    validity: Duration,
-) -> CliResult {
+pub fn listener(host: &Host, dir: &Path, names: &[String], to: &Path, validity: Duration) -> CliResult {
     let authority = load(dir, LISTENERS_CA, LISTENERS_CA_KEY)?;
     files::make_dir(to)?;
     let issued = pki::issue_listener(host, &authority, names, validity).map_err(pki_error)?;
@@ -148,7 +136,7 @@ pub(crate) fn listener(
 }
 
 /// Prepends a new key to the seal key file. The first key encrypts provider credentials; any key can decrypt.
-pub(crate) fn seal_key(host: &Host, path: &Path) -> CliResult {
+pub fn seal_key(host: &Host, path: &Path) -> CliResult {
     let existing = if files::exists(path) { files::read(path)? } else { String::new() };
     let numbers = existing.lines().filter_map(|line| line.split_whitespace().next()?.parse::<u32>().ok());
     let number = numbers.max().map_or(1, |highest| highest.saturating_add(1));
@@ -156,12 +144,12 @@ pub(crate) fn seal_key(host: &Host, path: &Path) -> CliResult {
 }
 
 /// 256 random bits in hexadecimal.
-pub(crate) fn random_hex(host: &Host) -> String {
+pub fn random_hex(host: &Host) -> String {
     format!("{:032x}{:032x}", host.random_u128(), host.random_u128())
 }
 
 /// Path of the listener CA certificate, which clients must trust.
-pub(crate) fn listener_ca_path(dir: &Path) -> PathBuf {
+pub fn listener_ca_path(dir: &Path) -> PathBuf {
     dir.join(LISTENERS_CA)
 }
 
@@ -296,7 +284,7 @@ fn load(dir: &Path, certificate: &str, key: &str) -> Result<IssuedCertificate, C
 }
 
 /// Reads the name of the mesh that a CA directory belongs to.
-pub(crate) fn read_mesh_name(dir: &Path) -> Result<Name, CliError> {
+pub fn read_mesh_name(dir: &Path) -> Result<Name, CliError> {
     let path = dir.join("mesh");
     let hint = "create a CA with `portolan nodes pki init`, or pass its directory with --dir";
     let text = files::read(&path).map_err(|failure| failure.hint(hint))?;
@@ -305,7 +293,7 @@ pub(crate) fn read_mesh_name(dir: &Path) -> Result<Name, CliError> {
         .map_err(|error| CliError::new(ExitReason::Invalid, format!("{}: {error}", path.display())))
 }
 
-pub(crate) fn first_certificate(path: &Path) -> Result<CertificateDer<'static>, CliError> {
+pub fn first_certificate(path: &Path) -> Result<CertificateDer<'static>, CliError> {
     certificates(path)?.into_iter().next().ok_or_else(|| {
         CliError::new(ExitReason::Invalid, format!("{} contains no certificate", path.display()))
     })
@@ -321,7 +309,7 @@ fn pki_error(error: PkiError) -> CliError {
     CliError::local(error)
 }
 
-pub(crate) const fn days_to_duration(days: u32) -> Duration {
+pub const fn days_to_duration(days: u32) -> Duration {
     Duration::from_secs(days as u64 * 86_400)
 }
 

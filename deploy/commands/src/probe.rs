@@ -17,7 +17,7 @@ use crate::{environment, files, out, process};
 /// Largest response that is read, in bytes.
 const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
-pub(crate) fn run(arguments: &ProbeArgs) -> CliResult {
+pub fn run(arguments: &ProbeArgs) -> CliResult {
     let (origin, request) = parse(&arguments.url)?;
     let authorities = arguments.ca.as_deref().map(files::read_authorities).transpose()?.unwrap_or_default();
     let status = process::block_on(async {
@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &ProbeArgs) -> CliResult {
 }
 
 /// Errors do not repeat the URL, which may hold a password.
-pub(crate) fn parse(url: &str) -> Result<(Origin, Request<Bytes>), CliError> {
+pub fn parse(url: &str) -> Result<(Origin, Request<Bytes>), CliError> {
     let invalid = |why: &dyn std::fmt::Display| {
         CliError::new(ExitReason::Usage, format!("the URL is invalid: {why}"))
             .hint("write it like http://127.0.0.1:8080/readyz")
@@ -56,7 +56,7 @@ pub(crate) fn parse(url: &str) -> Result<(Origin, Request<Bytes>), CliError> {
 }
 
 /// Returns the status of the response, or why there is none. A health check uses no proxy.
-pub(crate) async fn status(
+pub async fn status(
     host: &Host,
     tls: Option<&UpstreamTls>,
     origin: &Origin,

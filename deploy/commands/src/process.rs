@@ -16,7 +16,7 @@ use crate::failure::{CliError, CliResult};
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
 
 /// Runs `work` on a new runtime. Pending reads of standard input are abandoned afterwards.
-pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+pub fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let mut result = Err(CliError::local("the command did not finish"));
     block_on_boxed(Box::pin(async { result = work.await }))?;
     result
@@ -39,15 +39,15 @@ fn block_on_boxed(work: LocalBoxFuture<'_, ()>) -> CliResult {
 }
 
 /// Shutdown requests from SIGTERM and SIGINT.
-pub(crate) struct ShutdownSignals {
+pub struct ShutdownSignals {
     /// The first signal requests a graceful shutdown.
-    pub(crate) stop: StopToken,
+    pub stop: StopToken,
     /// The second signal requests an immediate stop.
-    pub(crate) force: StopToken,
+    pub force: StopToken,
 }
 
 /// Listens for SIGTERM and SIGINT and, with `until_eof`, for the end of standard input.
-pub(crate) fn signals(host: &Host, until_eof: bool) -> Result<ShutdownSignals, CliError> {
+pub fn signals(host: &Host, until_eof: bool) -> Result<ShutdownSignals, CliError> {
     let failed = |error: io::Error| CliError::local(format!("cannot listen for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;

@@ -65,7 +65,7 @@ struct Registrar<T> {
     reported: (&'static str, String),
 }
 
-pub(crate) fn run(arguments: &RegisterArgs) -> CliResult {
+pub fn run(arguments: &RegisterArgs) -> CliResult {
     let token = token(arguments)?;
     let announcement = announcement(arguments)?;
     let authorities = arguments.ca.as_deref().map(files::read_authorities).transpose()?.unwrap_or_default();

@@ -2,13 +2,10 @@
 
 use crate::args::SchemaKind;
 
-pub(crate) const fn text(kind: SchemaKind) -> &'static str {
+pub const fn text(kind: SchemaKind) -> &'static str {
     match kind {
         SchemaKind::Config => include_str!("../../schemas/config.schema.json"),
         SchemaKind::Edge => include_str!("../../schemas/edge.schema.json"),
         SchemaKind::Central => include_str!("../../schemas/central.schema.json"),
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -17,10 +17,10 @@ const MAX_DEPTH: usize = 8;
 const MAX_ENTRIES: usize = 100_000;
 
 /// Maximum size of a file with a secret, in bytes. A 4096-bit RSA key in PEM has about 3,300.
-pub(crate) const MAX_SECRET_BYTES: u64 = 64 * 1024;
+pub const MAX_SECRET_BYTES: u64 = 64 * 1024;
 
 /// Replaces each directory by the configuration files below it, sorted by name.
-pub(crate) fn expand(paths: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
+pub fn expand(paths: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
     let mut expanded = Vec::new();
     for path in paths {
         let before = expanded.len();
@@ -61,7 +61,7 @@ fn collect(dir: &Path, depth: usize, entries: &mut usize, found: &mut Vec<PathBu
 }
 
 /// Reports the first remnant of copying from a web page, for which a parser's own error misses the cause.
-pub(crate) fn paste_warning(name: &str, text: &str) -> Option<String> {
+pub fn paste_warning(name: &str, text: &str) -> Option<String> {
     text.lines().zip(1_usize..).find_map(|(line, number)| {
         let is_syntax = |before: &&str| {
             before.trim_start_matches([' ', '-']).is_empty() || before.trim_end().ends_with([':', '='])
@@ -79,7 +79,7 @@ pub(crate) fn paste_warning(name: &str, text: &str) -> Option<String> {
 }
 
 /// A variable of this process. Bytes that are not UTF-8 are replaced, and then fail the check of the secret's format.
-pub(crate) fn variable(name: &str) -> Option<String> {
+pub fn variable(name: &str) -> Option<String> {
     environment::variable(name).map(|value| value.to_string_lossy().into_owned())
 }
 
@@ -120,7 +120,7 @@ fn read_secret(path: &Path) -> Result<String, String> {
 }
 
 /// The error for files that cannot be applied.
-pub(crate) fn invalid(faults: &[SettingError]) -> CliError {
+pub fn invalid(faults: &[SettingError]) -> CliError {
     let lines: Vec<_> = faults.iter().map(|fault| format!("\n  {fault}")).collect();
     CliError::new(ExitReason::Invalid, format!("the configuration cannot be applied:{}", lines.concat()))
 }

@@ -10,7 +10,7 @@ use tokens::{ContentDigest, FileTokenizer};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
 
-pub(crate) fn check(file: &Path, count: Option<&Path>, as_json: bool) -> CliResult {
+pub fn check(file: &Path, count: Option<&Path>, as_json: bool) -> CliResult {
     let invalid =
         |message: String| CliError::new(ExitReason::Invalid, format!("{}: {message}", file.display()));
     // Edges check the digest of the bytes, so the file is not decoded.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use base::KeyHash;
-use central::api::ApplyRequest;
+use central_api::ApplyRequest;
 use central_core::catalog::limits::check_size;
 use central_core::plan::{PlanContext, resolve};
 use central_core::yaml::{self, ReadOptions, ResolvedSecrets, SourceFile};
@@ -13,7 +13,7 @@ use wire::catalog::Catalog;
 
 use crate::args::ValidateArgs;
 use crate::failure::{CliError, CliResult};
-use crate::{commands, out, sources};
+use crate::{admin, out, sources};
 
 /// The outcome, as `--json` prints it.
 #[derive(Debug, Default, Serialize)]
@@ -28,8 +28,8 @@ struct ValidationReport {
     may_rely_on_mesh: bool,
 }
 
-pub(crate) fn run(options: &ValidateArgs) -> CliResult {
-    let files = commands::catalog::read_sources(&options.files)?;
+pub fn run(options: &ValidateArgs) -> CliResult {
+    let files = admin::catalog::read_sources(&options.files)?;
     let (secrets, unresolved) = if options.skip_secrets {
         (ResolvedSecrets::default(), Vec::new())
     } else {
@@ -61,12 +61,12 @@ pub(crate) fn run(options: &ValidateArgs) -> CliResult {
 }
 
 /// The errors that an empty mesh would find in a request. Secrets in Vault are not read.
-pub(crate) fn check(request: &ApplyRequest) -> Vec<SettingError> {
+pub fn check(request: &ApplyRequest) -> Vec<SettingError> {
     examine(&request.files, &request.secrets, false).faults
 }
 
 /// The errors in generated configuration. No secret is read.
-pub(crate) fn check_text(text: &str, is_partial: bool) -> Vec<SettingError> {
+pub fn check_text(text: &str, is_partial: bool) -> Vec<SettingError> {
     let file = SourceFile { name: "generated".to_owned(), text: text.to_owned() };
     examine(&[file], &ResolvedSecrets::default(), is_partial).faults
 }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name, Role};
+use edge_front::ingress::AcmeSlots;
+use edge_pipeline::services::Edge;
 use geodns::LiveZone;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock, StopToken};
@@ -19,8 +21,6 @@ use wire::control::StreamPurpose;
 use wire::frame::FrameKind;
 
 use super::sealed_file::{SealedContent, SealedFile};
-use crate::ingress::AcmeSlots;
-use crate::pipeline::services::Edge;
 
 /// Interval between attempts to subscribe at a central node.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -239,10 +239,10 @@ impl AcmeResponder {
 #[cfg(test)]
 mod tests {
     use base::WallMs;
+    use edge_front::config::{IngressConfig, TlsSource};
     use mesh::pki;
 
     use super::*;
-    use crate::config::{IngressConfig, TlsSource};
 
     #[test]
     fn a_newer_update_withdraws_the_challenges_of_a_failed_node_and_an_older_one_does_not() {
@@ -275,9 +275,9 @@ mod tests {
             tls: Some(TlsSource::Acme("api".parse().unwrap())),
             http3: true,
             public_port: None,
-            metrics: crate::config::MetricsAccess::Off,
+            metrics: edge_front::config::MetricsAccess::Off,
             challenges_only: false,
-            clients: crate::config::ClientSettings::default(),
+            clients: edge_front::config::ClientSettings::default(),
         };
         let responder = AcmeResponder::new(AcmeSlots::new(&[listener]));
         let old = pair(1);

@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{Name, Role};
+use edge_front::snapshot::SnapshotStore;
+use edge_pipeline::services::Edge;
 use egress::Egress;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, StopToken};
@@ -20,8 +22,6 @@ use wire::frame::FrameKind;
 
 use super::sealed_file::{SealedContent, SealedFile};
 use super::{WARM_UP_POLL_INTERVAL, WARM_UP_TIMEOUT};
-use crate::pipeline::services::Edge;
-use crate::snapshot::SnapshotStore;
 
 /// Interval between attempts to subscribe at a central node.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_millis(250);

@@ -13,6 +13,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::{Epoch, RegionName, Role};
+use edge_front::config::{Config, IngressConfig, TlsSource};
+use edge_front::ingress::ListenerOpener;
+use edge_pipeline::services::Edge;
 use geodns::{GeoService, GeoSources, GeoStartError};
 use mesh::FrameSender;
 use runtime::{Host, StopHandle, StopToken};
@@ -23,9 +26,6 @@ use wire::health::{HealthReport, REPORT_INTERVAL};
 use zone::announced::{AddressScope, extend_zone, managed_zone};
 
 use super::acme::AcmeResponder;
-use crate::config::{Config, IngressConfig, TlsSource};
-use crate::ingress::ListenerOpener;
-use crate::pipeline::services::Edge;
 use database::DatabaseCache;
 use name_server::{KnownEdges, NameServer};
 use ports::{OpenPort, PublicPort};

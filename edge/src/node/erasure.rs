@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Feature, KeyHash, Mono, TenantId};
+use edge_api::stored::{self, StoredObjects};
+use edge_front::reuse::Retention;
+use edge_front::snapshot::ConfigSnapshot;
+use edge_pipeline::services::Edge;
 use runtime::StopToken;
 use wire::exchange::ERASURE;
-
-use crate::api::stored::{self, StoredObjects};
-use crate::pipeline::services::Edge;
-use crate::reuse::Retention;
-use crate::snapshot::ConfigSnapshot;
 
 /// The interval between sweeps after a deletion or a disk error.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);

@@ -3,12 +3,11 @@
 use std::path::PathBuf;
 
 use base::Role;
+use edge_front::ingress::BindError;
+use edge_link::budget::StorageError;
+use edge_link::control::ControlError;
 use mesh::{CredentialsError, MeshError};
 use wal::WalError;
-
-use crate::budget::StorageError;
-use crate::control::ControlError;
-use crate::ingress::BindError;
 
 /// The edge cannot start or cannot continue.
 #[derive(Debug, thiserror::Error)]

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use base::Mono;
 use edge_core::plan::NodeLinks;
+use edge_front::snapshot::SnapshotStore;
+use edge_link::budget::Budgets;
+use edge_pipeline::services::Edge;
 use egress::{Egress, MemoryBudget};
 use telemetry::metrics::EdgeMetrics;
 use tokens::Tokenizer;
@@ -15,10 +18,6 @@ use wire::control::MissingTokenizer;
 use wire::credentials::CredentialSet;
 use wire::regions::{PlanMetadata, TrafficTable};
 use wire::rollout::RolloutReport;
-
-use crate::budget::Budgets;
-use crate::pipeline::services::Edge;
-use crate::snapshot::SnapshotStore;
 
 /// The node-wide state of a running edge. It exposes no type of the pipeline.
 #[derive(Debug)]

@@ -7,6 +7,12 @@
 use std::sync::Arc;
 
 use base::{Name, Role};
+use edge_api::stored::{self, StoredObjects};
+use edge_api::{feedback, playground, verification};
+use edge_call::settle::wait_group::WaitGroup;
+use edge_pipeline::explain;
+use edge_pipeline::services::Edge;
+use edge_stages::store;
 use mesh::{
     ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError, NodeIdentity,
 };
@@ -14,12 +20,7 @@ use runtime::{BoxFuture, Host};
 use tokio::sync::OwnedSemaphorePermit;
 use wire::control::StreamPurpose;
 
-use crate::api::stored::{self, StoredObjects};
-use crate::api::{feedback, playground, verification};
 use crate::node::{dns, queries};
-use crate::pipeline::services::Edge;
-use crate::pipeline::settle::wait_group::WaitGroup;
-use crate::pipeline::{explain, store};
 
 /// The state needed to serve other nodes.
 #[derive(Clone, Debug)]

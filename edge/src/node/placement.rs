@@ -17,6 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Name};
+use edge_front::config::Config;
+use edge_front::config::placement::PlacementConfig;
+use edge_link::control::persist;
+use edge_pipeline::services::Edge;
 use egress::UpstreamTls;
 use fleet::{Reconciler, ReplicaRoster, RosterEntry};
 use futures_util::StreamExt as _;
@@ -27,10 +31,6 @@ use wire::catalog::PLACED_PREFIX;
 use wire::regions::Fleet;
 
 use super::credentials::CurrentCredentials;
-use crate::config::Config;
-use crate::config::placement::PlacementConfig;
-use crate::control::persist;
-use crate::pipeline::services::Edge;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Central counts as away when it has not confirmed the configuration for this long.

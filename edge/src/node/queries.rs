@@ -3,15 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use base::RegionName;
+use edge_api::stored::handover::evacuation;
+use edge_pipeline::mcp_servers;
+use edge_pipeline::services::Edge;
 use mesh::{FrameReceiver, FrameSender, MeshError};
 use serde_json::to_string;
 use wire::edge_query::{CentralContact, EdgeQuery};
 use wire::exchange;
 
 use super::peers::PeerServer;
-use crate::api::stored::handover::evacuation;
-use crate::pipeline::mcp_servers;
-use crate::pipeline::services::Edge;
 
 /// Serves one query of a central node in the region `reader`.
 pub(super) async fn serve(

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use base::Role;
 use edge_core::readiness::Impairment;
+use edge_pipeline::services::Edge;
 use runtime::StopToken;
 use wire::call::ServeAt;
-
-use crate::pipeline::services::Edge;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Central confirms a current configuration much more often.

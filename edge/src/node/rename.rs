@@ -4,10 +4,9 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use base::RegionName;
+use edge_link::control::snapshot_path;
+use edge_stages::store::disk::RecordFiles;
 use runtime::Host;
-
-use crate::control::snapshot_path;
-use crate::pipeline::store::disk::RecordFiles;
 
 /// Renames the region in the residencies of stored responses, and removes the saved configuration, by which the edge would
 /// delete the content that only the old region may keep. It can be repeated.

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use edge_api::stored::{self, StoredObjects};
+use edge_call::settle::wait_group::WaitGroup;
+use edge_link::budget::StorageError;
+use edge_link::control::ControlError;
+use edge_pipeline::services::Edge;
 use mesh::MeshEndpoint;
 use runtime::{Host, JoinError, StopHandle, StopToken, Task};
 use tokio::sync::watch;
 use wire::credentials::CredentialSet;
 
 use super::{EdgeHandle, NodeError};
-use crate::api::stored::{self, StoredObjects};
-use crate::budget::StorageError;
-use crate::control::ControlError;
-use crate::pipeline::services::Edge;
-use crate::pipeline::settle::wait_group::WaitGroup;
 
 /// The longest time for which a region's removal waits for the background responses that cannot move.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_mins(15);

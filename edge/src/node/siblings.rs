@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Role;
+use edge_pipeline::services::Edge;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::StopToken;
 use wire::exchange;
 use wire::siblings::SiblingQuery;
-
-use crate::pipeline::services::Edge;
 
 /// Longer than the other edge waits for what is in memory.
 const TIMEOUT: Duration = Duration::from_secs(2);

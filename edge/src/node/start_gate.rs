@@ -4,10 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::Epoch;
+use edge_pipeline::services::Edge;
 use runtime::StopToken;
 use tokio::sync::oneshot;
-
-use crate::pipeline::services::Edge;
 
 /// After this time the edge serves from the configuration that it has.
 const TIMEOUT: Duration = Duration::from_secs(10);

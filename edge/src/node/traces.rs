@@ -1,12 +1,11 @@
 //! Starts the export of an edge's traces.
 
+use edge_front::config::Config;
 use egress::CollectorError;
 use mesh::NodeIdentity;
 use runtime::{Host, StopToken};
 use telemetry::metrics::EdgeMetrics;
 use telemetry::trace::{TraceSampler, Tracer};
-
-use crate::config::Config;
 
 /// Returns the tracer and the sampler of new traces. Without a collector, both do nothing.
 pub(super) async fn start(

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use base::Role;
 use edge_core::wallet::CreditRegion;
+use edge_pipeline::services::Edge;
 use mesh::{FrameSender, MeshConnection, MeshError};
 use runtime::StopToken;
 use wire::exchange::SIBLING_CREDIT;
 use wire::siblings::SiblingQuery;
 use wire::transfers::CreditRequest;
-
-use crate::pipeline::services::Edge;
 
 /// The interval between checks of the region's edges.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::{ModelName, Name, RegionName};
+use edge_route::convert::probe;
 use egress::{Credential, LoraAdapters, ParseOriginError, Upstream};
 use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Model, Provider, Replica};
 use wire::credentials::{CredentialSet, UpstreamId};
 use wire::regions::Latch;
 
 use super::discovery::ReplicaDiscovery;
-use crate::pipeline::convert::probe;
 
 /// The providers that edges of `home` call directly. One whose credentials have not all arrived is left to central's relay.
 pub(super) fn providers(catalog: &Catalog, home: &RegionName, credentials: &CredentialSet) -> Vec<Upstream> {

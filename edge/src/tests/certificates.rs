@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use edge_front::ingress::ClientCertificate;
 use mesh::pki;
 use rustls_pki_types::CertificateDer;
-
-use crate::ingress::ClientCertificate;
 
 #[test]
 fn a_mutated_client_certificate_claims_a_bounded_number_of_keys() {

@@ -1,11 +1,10 @@
 //! Journal and spool records that releases wrote decode, and encode to the same bytes.
 
+use edge_link::budget::spool::SpoolEntry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use test_kit::golden::from_hex;
 use wire::codec;
-
-use crate::budget::spool::SpoolEntry;
 
 #[test]
 fn released_journal_records_keep_their_bytes() {

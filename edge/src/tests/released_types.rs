@@ -79,7 +79,7 @@ fn the_messages_between_edges_keep_their_format() {
     check::<stored::StoredRequest>(3, "stored-request");
     check::<Result<(), call::CallFailure>>(3, "stored-reply");
     check::<stored::HandoverMessage>(3, "handover-message");
-    check::<Vec<crate::pipeline::store::durability::UsedRecord>>(3, "handover-records");
+    check::<Vec<edge_stages::store::durability::UsedRecord>>(3, "handover-records");
     check::<siblings::SiblingQuery>(3, "sibling-query");
     check::<Vec<transfers::GivenCredit>>(4, "given-credit");
 }
@@ -98,14 +98,14 @@ fn the_messages_in_json_keep_their_fields() {
 #[test]
 fn the_files_and_the_objects_in_a_bucket_keep_their_format() {
     check::<edge_core::wallet::JournalRecord>(3, "journal-record");
-    check::<crate::budget::spool::SpoolEntry>(3, "spool-entry");
+    check::<edge_link::budget::spool::SpoolEntry>(3, "spool-entry");
     check::<(Stamp, identity::NodeDirectory)>(3, "saved-directory");
     check::<(regions::TrafficTable, regions::PlanMetadata, WallMs)>(3, "saved-plan");
     check::<BTreeMap<Name, acme::ListenerKeyPair>>(3, "saved-certificates");
     check::<responses::StoreRecord>(3, "store-record");
     check::<responses::BucketRecord>(3, "bucket-record");
     check::<BTreeMap<u128, WallMs>>(3, "bucket-uses");
-    check::<crate::pipeline::background::suspension::SuspendedResponse>(4, "suspended-response");
+    check::<edge_stages::background::suspension::SuspendedResponse>(4, "suspended-response");
     check::<zone::announced::AnnouncedEdges>(4, "announced-edges");
     check::<mesh::join::MachineInvitation>(4, "machine-invitation");
 }

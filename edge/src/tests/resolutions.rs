@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use base::{Mono, WallMs};
+use edge_front::identity::{AuthError, Caller, identify};
+use edge_front::snapshot::SnapshotStore;
+use edge_front::snapshot::resolutions::NameResolution;
+use edge_route::destination::{NameError, bindings, find_name};
 use test_kit::fixtures;
 use wire::catalog::Key;
 
 use super::snapshots::{apply, store};
-use crate::identity::{AuthError, Caller, identify};
-use crate::pipeline::destination::{NameError, bindings, find_name};
-use crate::snapshot::SnapshotStore;
-use crate::snapshot::resolutions::NameResolution;
 
 const MODELS: &str = "models:
   - {name: 'any/*', replicas: [{name: one, region: here, url: 'http://127.0.0.1:2'}]}

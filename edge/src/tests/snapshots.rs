@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use base::{Era, Mono, Revision, Stamp};
 use central_core::yaml::{self, SourceFile};
+use edge_front::snapshot::{ConfigSnapshot, SnapshotStore};
 use test_kit::fixtures;
 use wire::catalog::Change;
-
-use crate::snapshot::{ConfigSnapshot, SnapshotStore};
 
 #[test]
 fn a_private_model_is_the_last_resort_of_its_own_tenant_only() {

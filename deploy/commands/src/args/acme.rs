@@ -11,7 +11,7 @@ const CERTIFICATE: &str = "serve";
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Certificate by ACME")]
-pub(crate) struct AcmeArgs {
+pub struct AcmeArgs {
     /// Serve HTTPS on --listen with a certificate for this domain, obtained and renewed by HTTP-01; can be repeated
     #[arg(long, value_name = "DOMAIN", value_parser = domain, value_delimiter = ',', conflicts_with = "tls_cert")]
     #[arg(requires_all = ["listen", "acme_directory", "acme_accept_terms"])]
@@ -29,7 +29,7 @@ pub(crate) struct AcmeArgs {
 
 impl AcmeArgs {
     /// The lines of `edge.toml` that follow the client listener's address; empty without ACME.
-    pub(crate) fn edge_settings(&self) -> String {
+    pub fn edge_settings(&self) -> String {
         if self.acme_domain.is_empty() {
             return String::new();
         }
@@ -40,7 +40,7 @@ impl AcmeArgs {
     }
 
     /// The `acme` table of `central.toml` on one line; empty without ACME.
-    pub(crate) fn central_settings(&self) -> String {
+    pub fn central_settings(&self) -> String {
         let mut line = String::new();
         if let Some(directory) = &self.acme_directory {
             // JSON's strings and lists are valid in TOML.

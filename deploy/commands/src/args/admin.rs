@@ -6,7 +6,7 @@ use clap::Args;
 
 /// Options for connecting to the admin API. `crate::context` completes them from the environment and the context.
 #[derive(Debug, Default, Args)]
-pub(crate) struct AdminArgs {
+pub struct AdminArgs {
     #[arg(
         long,
         value_name = "DIR",
@@ -14,21 +14,21 @@ pub(crate) struct AdminArgs {
         help_heading = CONNECTION,
         help = "Data directory of `portolan serve` or `portolan up` [env: PORTOLAN_MESH]"
     )]
-    pub(crate) mesh: Option<PathBuf>,
+    pub mesh: Option<PathBuf>,
     #[arg(
         long,
         value_delimiter = ',',
         help_heading = CONNECTION,
         help = "Admin addresses of central nodes, HOST:PORT, tried in order [env: PORTOLAN_ADMIN]"
     )]
-    pub(crate) admin: Vec<String>,
+    pub admin: Vec<String>,
     #[arg(
         long,
         value_name = "DIR",
         help_heading = CONNECTION,
         help = "Directory with the operator's node.pem, node.key and ca.pem [env: PORTOLAN_CREDENTIALS]"
     )]
-    pub(crate) credentials: Option<PathBuf>,
+    pub credentials: Option<PathBuf>,
     #[arg(
         long,
         value_name = "FILE",
@@ -36,30 +36,30 @@ pub(crate) struct AdminArgs {
         help_heading = CONNECTION,
         help = "CA that verifies central for a token or a sign-in; default: the system's CAs [env: PORTOLAN_CA]"
     )]
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     #[arg(
         long,
         value_name = "NAME",
         help_heading = CONNECTION,
         help = "Context to use instead of the current one [env: PORTOLAN_CONTEXT]"
     )]
-    pub(crate) context: Option<String>,
+    pub context: Option<String>,
 }
 
 const CONNECTION: &str = "Connection";
 
 #[derive(Debug, Args)]
-pub(crate) struct ConfirmArgs {
+pub struct ConfirmArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]
-    pub(crate) yes: bool,
+    pub yes: bool,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ReportArgs {
+pub struct ReportArgs {
     /// Print JSON
     #[arg(long)]
-    pub(crate) json: bool,
+    pub json: bool,
     #[command(flatten)]
-    pub(crate) reach: AdminArgs,
+    pub reach: AdminArgs,
 }

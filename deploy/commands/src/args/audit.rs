@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum AuditCommand {
+pub enum AuditCommand {
     /// List audit records, newest first
     #[command(
         after_help = "Examples:\n  portolan audit list\n  portolan audit list --tenant acme --since 7d\n  portolan audit list --object 'key ci' --diff"
@@ -40,51 +40,51 @@ pub(crate) enum AuditCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ListAuditArgs {
+pub struct ListAuditArgs {
     /// Only records of this tenant
     #[arg(long)]
-    pub(crate) tenant: Option<String>,
+    pub tenant: Option<String>,
     /// Only records of this actor: a name or subject, or in full user:ISSUER:SUBJECT or token:NAME
     #[arg(long)]
     pub(crate) actor: Option<String>,
     /// Only this action, such as config.change, or a group, such as config or 'config.*'
     #[arg(long)]
-    pub(crate) action: Option<String>,
+    pub action: Option<String>,
     /// Only changes of this object, such as 'key ci', or of all with a name, such as ci
     #[arg(long)]
-    pub(crate) object: Option<String>,
+    pub object: Option<String>,
     /// Only records of this kind
     #[arg(long, value_parser = ["change", "refusal", "sign_in", "read"])]
     pub(crate) category: Option<String>,
     /// Only records with this outcome
     #[arg(long, value_parser = ["done", "refused", "failed", "started"])]
-    pub(crate) result: Option<String>,
+    pub result: Option<String>,
     /// Only records from this time on: a day, a timestamp, or an age such as 24h
     #[arg(long, value_name = "TIME")]
-    pub(crate) since: Option<String>,
+    pub since: Option<String>,
     /// Only records before this time
     #[arg(long, value_name = "TIME")]
-    pub(crate) until: Option<String>,
+    pub until: Option<String>,
     /// Maximum number of records
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    pub(crate) limit: u32,
+    pub limit: u32,
     /// Print every changed object and field instead of a table
     #[arg(long)]
     pub(crate) diff: bool,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct VerifyAuditArgs {
+pub struct VerifyAuditArgs {
     /// A file written by `portolan audit export`; without it, the log is read from central
-    pub(crate) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
     /// A checkpoint that was kept outside of central; the log must extend it
     #[arg(long, value_name = "FILE")]
     pub(crate) checkpoint: Option<PathBuf>,
     /// Public key that must have signed the log, in hexadecimal [default: that of --checkpoint]
     #[arg(long, value_name = "HEX")]
-    pub(crate) public_key: Option<String>,
+    pub public_key: Option<String>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

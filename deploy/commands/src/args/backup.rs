@@ -13,27 +13,27 @@ use super::ReportArgs;
     subcommand_negates_reqs = true,
     after_help = "Examples:\n  portolan backup create portolan.backup\n  portolan backup verify portolan.backup --seal-keys seal.keys"
 )]
-pub(crate) struct BackupArgs {
+pub struct BackupArgs {
     #[command(subcommand)]
-    pub(crate) command: Option<BackupCommand>,
+    pub command: Option<BackupCommand>,
     #[command(flatten)]
-    pub(crate) create: CreateArgs,
+    pub create: CreateArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// File to write; an existing one is replaced only by a complete, verified backup
     #[arg(required = true)]
-    pub(crate) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
     /// Back up the node's own state, even without a majority or with gaps in its usage store
     #[arg(long)]
-    pub(crate) local: bool,
+    pub local: bool,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum BackupCommand {
+pub enum BackupCommand {
     /// Write central's state and receipts to one verified file, while the mesh keeps serving
     Create(CreateArgs),
     /// Check that a backup is complete and unaltered, and show its contents (works offline)
@@ -57,36 +57,36 @@ pub(crate) enum BackupCommand {
     group(ArgGroup::new("target").required(true).args(["config", "data"])),
     after_help = "Examples:\n  portolan backup restore portolan.backup --config central.toml\n  portolan backup restore portolan.backup --data data"
 )]
-pub(crate) struct RestoreArgs {
+pub struct RestoreArgs {
     /// A file written by `portolan backup`
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
     /// Configuration file of the stopped central node to restore to
     #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// Data directory of the stopped `portolan serve` to restore to
     #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    pub data: Option<PathBuf>,
     /// Restore although the sealing keys are lost; provider credentials must then be applied again
     #[arg(long)]
-    pub(crate) without_seal_keys: bool,
+    pub without_seal_keys: bool,
     /// Keep join, registration and admin tokens, including those that were revoked after the backup
     #[arg(long)]
-    pub(crate) keep_tokens: bool,
+    pub keep_tokens: bool,
     /// Let every key from `keys create` expire until it is rotated, in case no edge knows which were revoked after the backup
     #[arg(long)]
-    pub(crate) expire_keys: bool,
+    pub expire_keys: bool,
     /// Revoke a certificate before the node starts, such as edge/edge-eu-2 or operator/ann; may be repeated
     #[arg(long, value_name = "ROLE/NAME", value_parser = parse_identity)]
-    pub(crate) revoke: Vec<(Role, Name)>,
+    pub revoke: Vec<(Role, Name)>,
     /// Make this operator an admin unless the backup has a role binding for it; may be repeated
     #[arg(long, value_name = "NAME")]
-    pub(crate) keep_admin: Vec<Name>,
+    pub keep_admin: Vec<Name>,
     /// Do not ask before replacing existing data
     #[arg(long, short)]
-    pub(crate) yes: bool,
+    pub yes: bool,
     /// Print JSON
     #[arg(long)]
-    pub(crate) json: bool,
+    pub json: bool,
 }
 
 fn parse_identity(text: &str) -> Result<(Role, Name), String> {

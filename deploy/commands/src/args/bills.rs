@@ -6,34 +6,34 @@ use base::Name;
 use clap::{Args, Subcommand};
 
 use super::{OutputFormat, ReportArgs};
-use crate::import::bills::{DateOrder, DecimalMark, Tolerance};
+use crate::bills::{DateOrder, DecimalMark, Tolerance};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum BillsCommand {
+pub enum BillsCommand {
     /// Compare a provider's bill with recorded usage, line by line; exits with 6 on any mismatch
     Check(BillsCheckArgs),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct BillsCheckArgs {
+pub struct BillsCheckArgs {
     /// CSV export of OpenAI, Anthropic, Azure or AWS, or a file with these columns: day or hour, model, key, requests, `input_tokens`, `uncached_input_tokens`,
     /// `cached_tokens`, `output_tokens`, cost (in dollars)
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
     /// Provider that issued the bill
     #[arg(long)]
-    pub(crate) provider: Name,
+    pub provider: Name,
     /// First day or hour to compare, in UTC [default: the first in the bill]
     #[arg(long, value_name = "TIME")]
-    pub(crate) since: Option<String>,
+    pub since: Option<String>,
     /// Day or hour at which to stop, exclusive [default: the end of the last in the bill]
     #[arg(long, value_name = "TIME")]
-    pub(crate) until: Option<String>,
+    pub until: Option<String>,
     /// Allowed difference between billed and recorded values, in percent
     #[arg(long, value_name = "PERCENT", default_value = "0")]
     pub(crate) tolerance: Tolerance,
     /// Map a column to its name in the bill, such as cost=Amount; can be repeated
     #[arg(long, value_name = "OURS=THEIRS")]
-    pub(crate) column: Vec<String>,
+    pub column: Vec<String>,
     /// Column of the bill to ignore; can be repeated
     #[arg(long, value_name = "THEIRS")]
     pub(crate) ignore: Vec<String>,
@@ -45,17 +45,17 @@ pub(crate) struct BillsCheckArgs {
     pub(crate) date_order: Option<DateOrder>,
     /// Decimal mark of the bill's numbers [default: as the bill shows]
     #[arg(long, value_enum, value_name = "MARK")]
-    pub(crate) decimal: Option<DecimalMark>,
+    pub decimal: Option<DecimalMark>,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
-    pub(crate) format: OutputFormat,
+    pub format: OutputFormat,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 impl BillsCheckArgs {
     /// The format selected by `--format` or `--json`.
-    pub(crate) const fn format(&self) -> OutputFormat {
+    pub const fn format(&self) -> OutputFormat {
         if self.report.json { OutputFormat::Json } else { self.format }
     }
 }

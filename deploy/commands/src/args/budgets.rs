@@ -7,33 +7,33 @@ use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).args(["charge", "credit"]))]
-pub(crate) struct CorrectArgs {
+pub struct CorrectArgs {
     /// Name of the budget
-    pub(crate) budget: Name,
+    pub budget: Name,
     /// Add this amount to the spend, in the budget's unit: dollars, tokens or requests
     #[arg(long, value_name = "AMOUNT")]
-    pub(crate) charge: Option<String>,
+    pub charge: Option<String>,
     /// Subtract this amount from the spend
     #[arg(long, value_name = "AMOUNT")]
-    pub(crate) credit: Option<String>,
+    pub credit: Option<String>,
     /// End user to correct in a per-user budget, by the name that the application sends
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
     /// Start of the budget window to correct [default: the current window]
     #[arg(long, value_name = "START")]
-    pub(crate) window: Option<String>,
+    pub window: Option<String>,
     /// Reason, stored with the decision
     #[arg(long)]
-    pub(crate) reason: String,
+    pub reason: String,
     /// Idempotency key: repeating the command with the same ID applies it only once
     #[arg(long)]
-    pub(crate) id: Option<String>,
+    pub id: Option<String>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum LeasesCommand {
+pub enum LeasesCommand {
     /// Declare an edge permanently lost: its leased credit stays reserved and is in no bill, unless --refund is given
     Lost {
         /// Name of the edge
@@ -60,18 +60,18 @@ pub(crate) enum LeasesCommand {
 /// Options of `portolan budgets leases`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Leases {
+pub struct Leases {
     #[command(subcommand)]
-    pub(crate) command: Option<LeasesCommand>,
+    pub command: Option<LeasesCommand>,
     /// Show only leases of this budget
     #[arg(long)]
-    pub(crate) budget: Option<String>,
+    pub budget: Option<String>,
     /// Show only leases held by this edge
     #[arg(long)]
-    pub(crate) edge: Option<String>,
+    pub edge: Option<String>,
     /// Include leases with no unspent credit and no waiting requests
     #[arg(long)]
-    pub(crate) all: bool,
+    pub all: bool,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum CacheCommand {
+pub enum CacheCommand {
     /// Show the hits of each route and the size of each edge's cache
     #[command(after_help = "Examples:\n  portolan cache status")]
     Status(ReportArgs),

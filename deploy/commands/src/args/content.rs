@@ -8,7 +8,7 @@ use super::requests::time_or_age;
 use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ContentCommand {
+pub enum ContentCommand {
     /// Print a tenant's redacted prompts and completions, newest first; this is audited
     #[command(
         after_help = "Examples:\n  portolan requests content show acme --since 1h\n  portolan requests content show acme req_019b5a0c3e7f4d21a8c96b0e51f7d342"
@@ -27,34 +27,34 @@ pub(crate) enum ContentCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ShowContentArgs {
+pub struct ShowContentArgs {
     /// The tenant
-    pub(crate) tenant: TenantName,
+    pub tenant: TenantName,
     /// Request ID, from the x-request-id response header
-    pub(crate) request: Option<RequestId>,
+    pub request: Option<RequestId>,
     /// Only requests of the key with this name
     #[arg(long)]
-    pub(crate) key: Option<Name>,
+    pub key: Option<Name>,
     /// Earliest time: an RFC 3339 time, or an age such as 30m or 7d
     #[arg(long, value_name = "TIME", value_parser = time_or_age)]
-    pub(crate) since: Option<String>,
+    pub since: Option<String>,
     /// Only entries before this time
     #[arg(long, value_name = "TIME", value_parser = time_or_age)]
-    pub(crate) until: Option<String>,
+    pub until: Option<String>,
     /// Maximum number of entries
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_CONTENT_ENTRIES)))]
-    pub(crate) limit: u32,
+    pub limit: u32,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  portolan tenants erase acme")]
-pub(crate) struct EraseArgs {
+pub struct EraseArgs {
     /// Name of a tenant that has left the configuration, or whose settings now exclude content
-    pub(crate) tenant: TenantName,
+    pub tenant: TenantName,
     #[command(flatten)]
-    pub(crate) confirm: ConfirmArgs,
+    pub confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

@@ -6,16 +6,16 @@ use base::Name;
 use clap::{ArgGroup, Args, Subcommand};
 
 #[derive(Debug, Args)]
-pub(crate) struct ContextArgs {
+pub struct ContextArgs {
     #[command(subcommand)]
-    pub(crate) command: ContextCommand,
+    pub command: ContextCommand,
     /// Print JSON
     #[arg(long, global = true)]
-    pub(crate) json: bool,
+    pub json: bool,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ContextCommand {
+pub enum ContextCommand {
     /// Save how to reach a mesh, replacing any context of that name; the first context becomes the current one
     #[command(group = ArgGroup::new("target").required(true).args(["mesh", "admin"]))]
     Add {

@@ -17,25 +17,25 @@ const DOCTOR_EXAMPLES: &str = "Examples:
 
 #[derive(Debug, Args)]
 #[command(after_help = EXPLAIN_EXAMPLES)]
-pub(crate) struct Explain {
+pub struct Explain {
     /// Request ID, from the x-request-id response header
-    pub(crate) request: RequestId,
+    pub request: RequestId,
     /// Also print its prompt and answer, if its tenant logs content; this is audited
     #[arg(long)]
-    pub(crate) content: bool,
+    pub content: bool,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = DOCTOR_EXAMPLES)]
-pub(crate) struct Doctor {
+pub struct Doctor {
     /// Check the node that this edge.toml or central.toml describes, running or not
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// Check the data directory of `portolan serve`, and its mesh if it is running
     #[arg(long, value_name = "DIR", conflicts_with_all = ["mesh", "admin"])]
-    pub(crate) data: Option<PathBuf>,
+    pub data: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum DnsCommand {
+pub enum DnsCommand {
     /// Serve a domain from the edges with a certificate, and print the records that delegate it
     ///
     /// This accepts the CA's terms of service. Run it again to change a setting; the others stay.
@@ -27,12 +27,12 @@ pub(crate) enum DnsCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct EnableArgs {
+pub struct EnableArgs {
     /// Domain to delegate to the edges; clients use api.DOMAIN
     pub(crate) domain: String,
     /// Address for the CA's notices
     #[arg(long, value_name = "ADDRESS")]
-    pub(crate) email: Option<String>,
+    pub email: Option<String>,
     /// GeoIP database (.mmdb or .mmdb.gz) that locates clients [default: each name server prefers its region]
     #[arg(long, value_name = "URL")]
     pub(crate) geo_database: Option<String>,
@@ -50,9 +50,9 @@ pub(crate) struct EnableArgs {
     pub(crate) https_port: Option<u16>,
     /// Seconds for which resolvers may cache an answer, up to 60 [default: 30]
     #[arg(long, value_name = "SECONDS")]
-    pub(crate) ttl: Option<u32>,
+    pub ttl: Option<u32>,
     #[command(flatten)]
-    pub(crate) confirm: ConfirmArgs,
+    pub confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

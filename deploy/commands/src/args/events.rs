@@ -8,19 +8,19 @@ use clap::{Args, Subcommand};
 use super::ReportArgs;
 
 #[derive(Debug, Args)]
-pub(crate) struct ExportReceiptsArgs {
+pub struct ExportReceiptsArgs {
     /// Continue at the cursor in this file, and update it after each page; created if missing
     #[arg(long, value_name = "FILE")]
     pub(crate) cursor_file: Option<PathBuf>,
     /// Only the receipts of this tenant
     #[arg(long)]
-    pub(crate) tenant: Option<TenantName>,
+    pub tenant: Option<TenantName>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum CurrencyCommand {
+pub enum CurrencyCommand {
     /// Show the display currency and its rate
     Show(ReportArgs),
     /// Show spend in another currency; prices, budgets and the ledger stay in dollars
@@ -37,7 +37,7 @@ pub(crate) enum CurrencyCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum WebhooksCommand {
+pub enum WebhooksCommand {
     /// List the webhooks with their state of delivery, and the last events
     List(ReportArgs),
     /// Send a test event; exits with 6 if the receiver does not accept it

@@ -6,11 +6,11 @@ use clap::Args;
 use super::ReportArgs;
 
 #[derive(Debug, Args)]
-pub(crate) struct TestArgs {
+pub struct TestArgs {
     /// Name of the guardrail
-    pub(crate) name: Name,
+    pub name: Name,
     /// The text, or - for standard input
-    pub(crate) text: String,
+    pub text: String,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

@@ -10,7 +10,7 @@ use super::ReportArgs;
 use super::regions::seconds;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum TokensCommand {
+pub enum TokensCommand {
     /// Create a token with which nodes join; it is printed once and never stored
     #[command(
         after_help = "Examples:\n  portolan nodes join-tokens create --role edge --region eu --ttl 1h --uses 1"
@@ -30,53 +30,53 @@ pub(crate) enum TokensCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct CreateTokenArgs {
+pub struct CreateTokenArgs {
     /// Role of the nodes that join: edge or central
     #[arg(long, default_value = "edge")]
-    pub(crate) role: Role,
+    pub role: Role,
     /// Region of the nodes that join
     #[arg(long)]
-    pub(crate) region: RegionName,
+    pub region: RegionName,
     /// Lifetime of the token, such as 30m, 1h or 365d
     #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = seconds)]
-    pub(crate) ttl: u64,
+    pub ttl: u64,
     /// Number of nodes that may join [default: unlimited]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) uses: Option<u32>,
     /// The only node name that may join [default: any free name]
     #[arg(long)]
-    pub(crate) name: Option<Name>,
+    pub name: Option<Name>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  portolan nodes join --token-file token --central central-eu.example:7400 --name edge-eu-2 --out credentials"
 )]
-pub(crate) struct JoinArgs {
+pub struct JoinArgs {
     /// File with the token from `portolan nodes join-tokens create` [default: the token in PORTOLAN_JOIN_TOKEN]
     #[arg(long, value_name = "FILE")]
-    pub(crate) token_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
     /// Mesh addresses (UDP) of central nodes, as under `central` in edge.toml
     #[arg(long, required = true, value_name = "HOST:PORT", value_delimiter = ',')]
-    pub(crate) central: Vec<HostPort>,
+    pub central: Vec<HostPort>,
     /// Name of this node, unique in the mesh
     #[arg(long)]
-    pub(crate) name: Name,
+    pub name: Name,
     /// Directory for node.pem, node.key and ca.pem; nothing happens if it has this node's valid certificate
     #[arg(long, value_name = "DIR")]
-    pub(crate) out: PathBuf,
+    pub out: PathBuf,
     /// How long to retry while no central node answers
     #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = seconds)]
-    pub(crate) wait: u64,
+    pub wait: u64,
     /// Print JSON
     #[arg(long)]
-    pub(crate) json: bool,
+    pub json: bool,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum NodesCommand {
+pub enum NodesCommand {
     /// List the identities that central knows, including revoked ones
     #[command(after_help = "Examples:\n  portolan nodes list")]
     List(ReportArgs),
@@ -115,16 +115,16 @@ pub(crate) enum NodesCommand {
 #[command(
     after_help = "Examples:\n  portolan nodes pki delegate --dir pki\n  portolan nodes pki delegate --withdraw"
 )]
-pub(crate) struct DelegateArgs {
+pub struct DelegateArgs {
     /// CA directory, created by `portolan nodes pki init`
     #[arg(long, default_value = "pki")]
-    pub(crate) dir: PathBuf,
+    pub dir: PathBuf,
     /// Validity of the certificates that central signs, such as 7d [default: unchanged, or 90d]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
-    pub(crate) validity: Option<u64>,
+    pub validity: Option<u64>,
     /// Make central stop signing: no node can then join or renew its certificate
     #[arg(long, conflicts_with = "validity")]
     pub(crate) withdraw: bool,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

@@ -8,7 +8,7 @@ use super::route::timestamp;
 use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Keys {
+pub enum Keys {
     /// Create an API key; its secret is printed once and never stored
     #[command(after_help = "Examples:\n  portolan keys create ann@example.com\n  \
         portolan keys create trial --tenant acme --expires-in 30d --budget 25 --requests-per-min 60 --label team=sales")]
@@ -37,35 +37,35 @@ pub(crate) enum Keys {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct NamedKeyArgs {
+pub struct NamedKeyArgs {
     /// Name of the key
-    pub(crate) name: String,
+    pub name: String,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct CreateKeyArgs {
+pub struct CreateKeyArgs {
     /// Name of the key; any other text, such as an email address, becomes its display name
-    pub(crate) name: String,
+    pub name: String,
     /// Name for people, in any script
     #[arg(long, value_name = "TEXT")]
-    pub(crate) display_name: Option<String>,
+    pub display_name: Option<String>,
     /// Tenant that the key belongs to [default: the only one, `default` or `main`]
     #[arg(long)]
-    pub(crate) tenant: Option<String>,
+    pub tenant: Option<String>,
     /// App of that tenant [default: the only one, or `default`]
     #[arg(long)]
-    pub(crate) app: Option<Name>,
+    pub app: Option<Name>,
     /// Model, group or route that the key may request; repeatable [default: all]
     #[arg(long = "model", value_name = "NAME", value_delimiter = ',')]
     pub(crate) models: Vec<ModelName>,
     /// Address or CIDR range from which the key works; repeatable [default: any]
     #[arg(long = "allow-ip", value_name = "CIDR", value_delimiter = ',')]
-    pub(crate) allowed_ips: Vec<AddressRange>,
+    pub allowed_ips: Vec<AddressRange>,
     /// Guardrail of its requests, besides those of its tenant and app; repeatable
     #[arg(long = "guardrail", value_name = "NAME", value_delimiter = ',')]
-    pub(crate) guardrails: Vec<Name>,
+    pub guardrails: Vec<Name>,
     /// MCP tools that it may use, and then no prompts or resources; repeatable [default: as its app]
     #[arg(long = "mcp-tool", value_name = "SERVER/TOOL", value_delimiter = ',')]
     pub(crate) mcp_tools: Vec<String>,
@@ -74,7 +74,7 @@ pub(crate) struct CreateKeyArgs {
     pub(crate) labels: Vec<(String, String)>,
     /// Limit of a budget for this key alone [default: none]
     #[arg(long, value_name = "AMOUNT")]
-    pub(crate) budget: Option<String>,
+    pub budget: Option<String>,
     /// Unit of the budget, such as tokens or requests [default: usd]
     #[arg(long, value_name = "UNIT", requires = "budget")]
     pub(crate) budget_unit: Option<String>,
@@ -106,61 +106,61 @@ pub(crate) struct CreateKeyArgs {
     #[arg(long, value_name = "SCOPE", value_parser = ["edge", "region", "mesh"])]
     pub(crate) limit_scope: Option<String>,
     #[command(flatten)]
-    pub(crate) issue: IssueSecretArgs,
+    pub issue: IssueSecretArgs,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct IssueSecretArgs {
+pub struct IssueSecretArgs {
     /// Time at which the key expires, such as 2030-01-31T00:00:00Z
     #[arg(long, value_name = "TIME", value_parser = timestamp, conflicts_with = "expires_in")]
-    pub(crate) expires: Option<WallMs>,
+    pub expires: Option<WallMs>,
     /// Lifetime of the key from now, such as 12h or 90d
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) expires_in: Option<u64>,
     /// Idempotency ID: a repeated command with it issues no second secret [default: random]
     #[arg(long)]
-    pub(crate) id: Option<String>,
+    pub id: Option<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ListKeysArgs {
+pub struct ListKeysArgs {
     /// Only the keys of this tenant
     #[arg(long)]
-    pub(crate) tenant: Option<TenantName>,
+    pub tenant: Option<TenantName>,
     /// Only the keys of apps of this name
     #[arg(long)]
-    pub(crate) app: Option<Name>,
+    pub app: Option<Name>,
     /// Only the keys whose names start with this
     #[arg(long)]
-    pub(crate) prefix: Option<Name>,
+    pub prefix: Option<Name>,
     /// Only the keys of this owner
     #[arg(long, value_parser = ["files", "api"])]
-    pub(crate) owner: Option<String>,
+    pub owner: Option<String>,
     /// Only the keys in this state
     #[arg(long, value_parser = ["active", "paused", "expired", "revoked"])]
-    pub(crate) state: Option<String>,
+    pub state: Option<String>,
     /// Only the keys with this label; repeatable
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     pub(crate) labels: Vec<(String, String)>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RotateKeyArgs {
+pub struct RotateKeyArgs {
     /// Name of a key that the API owns
-    pub(crate) name: String,
+    pub name: String,
     /// Time for which the old secret stays valid, from 0s to 30d
     #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = seconds)]
     pub(crate) overlap: u64,
     #[command(flatten)]
-    pub(crate) issue: IssueSecretArgs,
+    pub issue: IssueSecretArgs,
     #[command(flatten)]
-    pub(crate) confirm: ConfirmArgs,
+    pub confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 pub(super) fn label(text: &str) -> Result<(String, String), &'static str> {

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum LedgerCommand {
+pub enum LedgerCommand {
     /// Check that every budget's grants, returns and receipts balance
     Check(ReportArgs),
     /// List manual write-offs, refunds and corrections, with operator, time, reason and amount
@@ -20,18 +20,18 @@ pub(crate) enum LedgerCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RefundCrashArgs {
+pub struct RefundCrashArgs {
     /// Name of the edge that crashed
-    pub(crate) edge: Name,
+    pub edge: Name,
     /// Incarnation (process run) that crashed: the `life` column of `portolan budgets ledger crashes`
     #[arg(long)]
     pub(crate) life: u32,
     /// Reason, stored with the decision
     #[arg(long)]
-    pub(crate) reason: String,
+    pub reason: String,
     /// Idempotency key: repeating the command with the same ID prints the first result
     #[arg(long)]
-    pub(crate) id: Option<String>,
+    pub id: Option<String>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

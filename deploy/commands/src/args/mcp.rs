@@ -6,7 +6,7 @@ use mcp::{ServerName, ToolDigest};
 use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum McpCommand {
+pub enum McpCommand {
     /// List the MCP servers, or one server's tools with their digests
     #[command(after_help = "Examples:\n  portolan mcp tools\n  portolan mcp tools github --refresh")]
     Tools {
@@ -37,17 +37,17 @@ pub(crate) enum McpCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ApproveArgs {
+pub struct ApproveArgs {
     /// The server
-    pub(crate) server: ServerName,
+    pub server: ServerName,
     /// Digests of the definitions, from `portolan mcp tools SERVER`
     #[arg(value_name = "DIGEST", required_unless_present = "all", conflicts_with = "all")]
     pub(crate) digests: Vec<ToolDigest>,
     /// Approve every tool that waits, as the server lists it now
     #[arg(long)]
-    pub(crate) all: bool,
+    pub all: bool,
     #[command(flatten)]
-    pub(crate) confirm: ConfirmArgs,
+    pub confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

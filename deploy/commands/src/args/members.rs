@@ -7,7 +7,7 @@ use settings::HostPort;
 use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Members {
+pub enum Members {
     /// List the central nodes and their roles
     List(ReportArgs),
     /// Add a central node; it joins as a learner and becomes a voter once it has caught up

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ModelsCommand {
+pub enum ModelsCommand {
     /// List the known models of a provider with their prices, or the models of your own server
     Available {
         /// A preset, such as openai, or the URL of a server

@@ -14,15 +14,15 @@ pub(crate) const VERBS: [&str; 5] = ["list", "show", "create", "edit", "delete"]
 
 /// The commands of one kind of object.
 #[derive(Debug)]
-pub(crate) struct Noun {
-    pub(crate) path: &'static [&'static str],
-    pub(crate) kind: ObjectKind,
+pub struct Noun {
+    pub path: &'static [&'static str],
+    pub kind: ObjectKind,
     /// One object in a sentence, such as "a route".
     one: &'static str,
     /// The verbs that have a command of their own.
     own_verbs: &'static [&'static str],
     /// The fields that `list` shows, as dotted paths.
-    pub(crate) columns: &'static [&'static str],
+    pub columns: &'static [&'static str],
     flags: &'static [Flag],
     /// For examples: a name, the options of `create`, and those of `edit`.
     example: [&'static str; 3],
@@ -67,13 +67,13 @@ pub(crate) enum FlagEffect {
 
 /// A parsed verb of a noun.
 #[derive(Debug)]
-pub(crate) struct ObjectArgs {
+pub struct ObjectArgs {
     pub(crate) noun: &'static Noun,
-    pub(crate) verb: ObjectVerb,
+    pub verb: ObjectVerb,
 }
 
 #[derive(Debug)]
-pub(crate) enum ObjectVerb {
+pub enum ObjectVerb {
     List(ReportArgs),
     Show(String, ReportArgs),
     Write(WriteArgs),
@@ -82,34 +82,34 @@ pub(crate) enum ObjectVerb {
 
 /// The options of `create` or `edit`.
 #[derive(Debug)]
-pub(crate) struct WriteArgs {
+pub struct WriteArgs {
     pub(crate) is_new: bool,
-    pub(crate) name: String,
+    pub name: String,
     /// The options that were given, with their values.
     pub(crate) flags: Vec<(&'static Flag, Vec<String>)>,
     /// Assignments of the form `PATH=VALUE`.
-    pub(crate) fields: Vec<String>,
-    pub(crate) edit: EditArgs,
+    pub fields: Vec<String>,
+    pub edit: EditArgs,
 }
 
 impl WriteArgs {
-    pub(crate) fn values(&self, long: &str) -> Option<&[String]> {
+    pub fn values(&self, long: &str) -> Option<&[String]> {
         self.flags.iter().find(|(flag, _values)| flag.long == long).map(|(_flag, values)| values.as_slice())
     }
 
-    pub(crate) fn value(&self, long: &str) -> Option<&str> {
+    pub fn value(&self, long: &str) -> Option<&str> {
         self.values(long)?.last().map(String::as_str)
     }
 }
 
 /// A type that stands for a noun.
-pub(crate) trait Declared {
+pub trait Declared {
     const NOUN: &Noun;
 }
 
 /// The common verbs of the noun `N`, as subcommands.
 #[derive(Debug)]
-pub(crate) struct Verbs<N>(pub(crate) ObjectArgs, PhantomData<N>);
+pub struct Verbs<N>(pub ObjectArgs, PhantomData<N>);
 
 impl<N: Declared> Subcommand for Verbs<N> {
     fn augment_subcommands(command: Command) -> Command {
@@ -144,7 +144,7 @@ impl Noun {
     }
 
     /// The words of one of its commands.
-    pub(crate) fn command(&self, verb: &str) -> String {
+    pub fn command(&self, verb: &str) -> String {
         format!("portolan {} {verb}", self.path.join(" "))
     }
 

@@ -9,7 +9,7 @@ use super::regions::seconds;
 use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum People {
+pub enum People {
     /// Sign in, get a personal key, and print the settings for Claude Code, Codex and SDKs
     #[command(after_help = "Examples:\n  portolan people key --admin gateway.example.com:7500 --ca ca.pem")]
     Key {
@@ -66,33 +66,33 @@ pub(crate) enum People {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct TeamArgs {
+pub struct TeamArgs {
     /// Tenant [default: the only one]
     #[arg(long)]
-    pub(crate) tenant: Option<String>,
+    pub tenant: Option<String>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct PersonArgs {
+pub struct PersonArgs {
     /// Email address, name or subject; for someone without a key, an email address or subject:ID
     pub(crate) person: String,
     #[command(flatten)]
-    pub(crate) team: TeamArgs,
+    pub team: TeamArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct EnableArgs {
+pub struct EnableArgs {
     /// Issuer at which people sign in [default: the only one]
     #[arg(long, value_name = "NAME")]
-    pub(crate) issuer: Option<Name>,
+    pub issuer: Option<Name>,
     /// Group whose users get keys; repeatable
     #[arg(long = "group", value_name = "NAME")]
-    pub(crate) groups: Vec<String>,
+    pub groups: Vec<String>,
     /// Claim whose users get keys, such as hd=example.com; repeatable
     #[arg(long = "claim", value_name = "NAME=VALUE", value_parser = label)]
-    pub(crate) claims: Vec<(String, String)>,
+    pub claims: Vec<(String, String)>,
     /// Give keys to everyone who can sign in at the issuer
     #[arg(long, conflicts_with_all = ["groups", "claims"])]
     pub(crate) everyone: bool,
@@ -104,10 +104,10 @@ pub(crate) struct EnableArgs {
     pub(crate) lifetime: Option<u64>,
     /// Dollars that each person may spend; required at first
     #[arg(long, value_name = "AMOUNT")]
-    pub(crate) budget: Option<String>,
+    pub budget: Option<String>,
     /// Window of the budget, such as day or week [default: month]
     #[arg(long, value_name = "WINDOW", requires = "budget")]
     pub(crate) budget_window: Option<String>,
     #[command(flatten)]
-    pub(crate) team: TeamArgs,
+    pub team: TeamArgs,
 }

@@ -6,7 +6,7 @@ use base::{Name, RegionName, Role};
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Pki {
+pub enum Pki {
     /// Create the certificate authorities (CAs) of a new mesh
     Init {
         /// Directory for the CAs. Keep it offline: anyone who has it can join the mesh

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum PricesCommand {
+pub enum PricesCommand {
     /// Add the price, context and output cap from a public catalogue to hosted models that lack them
     Import(PricesImportArgs),
     /// Compare configured prices with public catalogues, and the catalogues with each other
@@ -20,39 +20,39 @@ pub(crate) enum PricesCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct PricesUpdateArgs {
+pub struct PricesUpdateArgs {
     /// Only these models
     #[arg(value_name = "MODEL")]
-    pub(crate) models: Vec<String>,
+    pub models: Vec<String>,
     /// Catalogue: a file, a URL, or models.dev, genai-prices or litellm for its public URL; can be repeated
     #[arg(long, value_name = "SOURCE")]
-    pub(crate) from: Vec<String>,
+    pub from: Vec<String>,
     /// Keep running, and repeat the update at this interval, such as 24h
     #[arg(long, value_name = "DURATION", value_parser = super::regions::seconds, requires = "from")]
-    pub(crate) every: Option<u64>,
+    pub every: Option<u64>,
     /// Accept implausible rates and limits, such as those that change more than tenfold
     #[arg(long, requires = "from")]
-    pub(crate) allow_large_changes: bool,
+    pub allow_large_changes: bool,
     /// Show the changes without making them
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct PricedModelArgs {
+pub struct PricedModelArgs {
     /// Only these models; `MODEL=PROVIDER/ID` names the catalogue's entry for a model
     #[arg(value_name = "MODEL")]
-    pub(crate) models: Vec<String>,
+    pub models: Vec<String>,
     /// Catalogue: a file, a URL, or models.dev, genai-prices or litellm for its public URL; can be repeated
     #[arg(long, value_name = "SOURCE", default_value = "models.dev")]
-    pub(crate) from: Vec<String>,
+    pub from: Vec<String>,
     /// Configuration file, directory, or - for standard input; can be repeated. Without it, the mesh's models are used
     #[arg(short = 'f', long = "file")]
-    pub(crate) files: Vec<PathBuf>,
+    pub files: Vec<PathBuf>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
@@ -60,25 +60,25 @@ pub(crate) struct PricedModelArgs {
   portolan models prices import -f portolan.yaml --write
   portolan models prices import -f portolan.yaml --write prod-gpt=azure/gpt-4.1
   portolan models prices import --update --from genai-prices | portolan config plan -f -")]
-pub(crate) struct PricesImportArgs {
+pub struct PricesImportArgs {
     #[command(flatten)]
-    pub(crate) chosen: PricedModelArgs,
+    pub chosen: PricedModelArgs,
     /// Change the files instead of printing them
     #[arg(long, short, requires = "files")]
-    pub(crate) write: bool,
+    pub write: bool,
     /// Also add a new version to each price that differs from the catalogue
     #[arg(long)]
-    pub(crate) update: bool,
+    pub update: bool,
     /// Accept prices of zero, which no budget in usd limits
     #[arg(long)]
-    pub(crate) allow_zero: bool,
+    pub allow_zero: bool,
     /// Import a price although the catalogue lists a charge that it cannot express
     #[arg(long)]
-    pub(crate) allow_partial: bool,
+    pub allow_partial: bool,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ImportCommand {
+pub enum ImportCommand {
     #[command(
         about = "Convert LiteLLM's config.yaml and its exported keys, teams and budgets, and grade every field"
     )]
@@ -89,29 +89,29 @@ pub(crate) enum ImportCommand {
 #[command(after_help = "Examples:
   portolan config import litellm config.yaml
   portolan config import litellm config.yaml keys.json teams.json budgets.json --dry-run")]
-pub(crate) struct ImportLitellmArgs {
+pub struct ImportLitellmArgs {
     /// config.yaml, and exports of models, keys, teams, users and budgets as JSON or CSV, in any order
     #[arg(value_name = "FILE", required = true)]
-    pub(crate) files: Vec<PathBuf>,
+    pub files: Vec<PathBuf>,
     /// File to create. Literal provider secrets go to a directory beside it
     #[arg(long, short, value_name = "FILE", default_value = "portolan.yaml")]
-    pub(crate) out: PathBuf,
+    pub out: PathBuf,
     /// Price catalogue to prefer to the built-in one, as for `prices import --from`; can be repeated
     #[arg(long, value_name = "SOURCE")]
-    pub(crate) prices: Vec<String>,
+    pub prices: Vec<String>,
     /// Import keys although the restriction in this field, such as aliases, is then not enforced; can be repeated
     #[arg(long, value_name = "FIELD", value_delimiter = ',')]
-    pub(crate) waive: Vec<String>,
+    pub waive: Vec<String>,
     /// Region that keeps the content log and calls MCP servers
     #[arg(long, default_value = "local")]
-    pub(crate) region: String,
+    pub region: String,
     /// Print the report and write nothing
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// List every field with its place, also those that are converted exactly
     #[arg(long)]
-    pub(crate) all: bool,
+    pub all: bool,
     /// Print the report of all fields as JSON
     #[arg(long)]
-    pub(crate) json: bool,
+    pub json: bool,
 }

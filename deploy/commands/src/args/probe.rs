@@ -10,16 +10,16 @@ const EXAMPLES: &str = "Examples:
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub(crate) struct ProbeArgs {
+pub struct ProbeArgs {
     /// URL to GET; proxies are not used and redirects are not followed
-    pub(crate) url: String,
+    pub url: String,
     /// Time allowed for the name look-up, the connection and the response
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = super::regions::seconds)]
-    pub(crate) timeout: u64,
+    pub timeout: u64,
     /// CA certificates (PEM) to trust besides the public ones and the system's
     #[arg(long, value_name = "FILE")]
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// Print JSON
     #[arg(long)]
-    pub(crate) json: bool,
+    pub json: bool,
 }

@@ -9,7 +9,7 @@ use wire::regions::SiteName;
 use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum RegionsCommand {
+pub enum RegionsCommand {
     /// Show each region's health, round-trip times and load, and each model's headroom if a region fails
     List(ReportArgs),
     /// Print the command with which a new machine joins a region, once for each region given
@@ -48,21 +48,21 @@ pub(crate) enum RegionsCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct EvacuateArgs {
+pub struct EvacuateArgs {
     /// Region name, or provider:NAME
-    pub(crate) region: SiteName,
+    pub region: SiteName,
     /// Duration, such as 90s, 30m or 2h; at most 72h
     #[arg(long = "for", value_name = "TIME", value_parser = seconds, default_value = "1h")]
-    pub(crate) seconds: u64,
+    pub seconds: u64,
     /// Proceed even if some requests are left with no available target
     #[arg(long)]
-    pub(crate) force: bool,
+    pub force: bool,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum PlacementCommand {
+pub enum PlacementCommand {
     /// Show each model's wanted and running replicas, why they differ, and each region's GPUs
     Status {
         /// Show only this model and its replicas
@@ -96,10 +96,10 @@ pub(crate) enum PlacementCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct AddRegionsArgs {
+pub struct AddRegionsArgs {
     /// Names of new or existing regions
     #[arg(required = true, value_name = "REGION")]
-    pub(crate) regions: Vec<RegionName>,
+    pub regions: Vec<RegionName>,
     /// The machine runs no central node, and never gets the sealing keys
     #[arg(long)]
     pub(crate) edge_only: bool,
@@ -108,9 +108,9 @@ pub(crate) struct AddRegionsArgs {
     pub(crate) uses: Option<u32>,
     /// Lifetime of the tokens; at most 1d without --edge-only [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
-    pub(crate) ttl: Option<u64>,
+    pub ttl: Option<u64>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 pub(super) fn seconds(text: &str) -> Result<u64, &'static str> {

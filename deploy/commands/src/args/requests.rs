@@ -9,25 +9,25 @@ use super::ReportArgs;
 #[command(
     after_help = "Examples:\n  portolan requests list tenant:acme outcome:failed --since 7d\n  portolan requests list --since 15m slower:2s -is:stream"
 )]
-pub(crate) struct SearchArgs {
+pub struct SearchArgs {
     /// Terms that must all match, such as tenant:acme or status:5xx; a leading - excludes the matches
     #[arg(value_name = "TERM")]
-    pub(crate) terms: Vec<String>,
+    pub terms: Vec<String>,
     /// Earliest end of a request: an RFC 3339 time, or an age such as 15m or 7d [default: 1h]
     #[arg(long, value_name = "TIME", value_parser = time_or_age)]
-    pub(crate) since: Option<String>,
+    pub since: Option<String>,
     /// Latest end of a request [default: now]
     #[arg(long, value_name = "TIME", value_parser = time_or_age)]
-    pub(crate) until: Option<String>,
+    pub until: Option<String>,
     /// Maximum number of requests
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
-    pub(crate) limit: u16,
+    pub limit: u16,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum CaptureCommand {
+pub enum CaptureCommand {
     /// Start to record a tenant's raw upstream exchanges, including prompts and completions
     #[command(
         after_help = "Examples:\n  portolan requests capture start acme --for 10m --reason 'ticket 4711'"
@@ -62,18 +62,18 @@ pub(crate) enum CaptureCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct StartCaptureArgs {
+pub struct StartCaptureArgs {
     /// The tenant
-    pub(crate) tenant: TenantName,
+    pub tenant: TenantName,
     /// Reason for the audit log, which the tenant's admins can read
     #[arg(long)]
-    pub(crate) reason: String,
+    pub reason: String,
     /// Time to record, at most 1h [default: 10m]
     #[arg(long = "for", value_name = "DURATION", value_parser = super::regions::seconds)]
     pub(crate) duration_s: Option<u64>,
     /// Only requests of the key with this name
     #[arg(long)]
-    pub(crate) key: Option<Name>,
+    pub key: Option<Name>,
     /// Only attempts at this model
     #[arg(long)]
     pub(crate) model: Option<ModelName>,
@@ -81,7 +81,7 @@ pub(crate) struct StartCaptureArgs {
     #[arg(long, value_name = "COUNT")]
     pub(crate) max_exchanges: Option<u32>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 /// Central reads a number as Unix milliseconds. One from before 2001 is an age without its unit, or is in seconds.

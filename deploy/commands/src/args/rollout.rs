@@ -8,7 +8,7 @@ use super::ReportArgs;
 use super::regions::seconds;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum RolloutCommand {
+pub enum RolloutCommand {
     /// Send some users to a canary model, compare it with the baseline, and advance or abort automatically
     #[command(after_help = "\
 Examples:
@@ -70,17 +70,17 @@ Examples:
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct NamedRollout {
+pub struct NamedRollout {
     /// Name of the rollout
-    pub(crate) name: Name,
+    pub name: Name,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct StartRolloutArgs {
+pub struct StartRolloutArgs {
     #[command(flatten)]
-    pub(crate) rollout: NamedRollout,
+    pub rollout: NamedRollout,
     /// Model in use
     #[arg(long, value_name = "MODEL")]
     pub(crate) baseline: ModelName,
@@ -89,13 +89,13 @@ pub(crate) struct StartRolloutArgs {
     pub(crate) canary: ModelName,
     /// Replace the baseline only in this group or route [default: everywhere]
     #[arg(long, value_name = "NAME")]
-    pub(crate) on: Option<ModelName>,
+    pub on: Option<ModelName>,
     /// Give the canary to all users of these tenants
     #[arg(long = "tenant", value_name = "TENANT", value_delimiter = ',')]
-    pub(crate) tenants: Vec<TenantName>,
+    pub tenants: Vec<TenantName>,
     /// Shares of users, in percent [default: 5,25,50; with --tenant: 0]
     #[arg(long, value_name = "PERCENT", value_delimiter = ',', value_parser = percent)]
-    pub(crate) steps: Option<Vec<f64>>,
+    pub steps: Option<Vec<f64>>,
     /// Minimum time at each step, such as 90s or 2h [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) dwell: Option<u64>,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use base::{Name, RegionName, WallMs};
-use clap::{Args, Subcommand};
+use clap::Args;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -16,35 +16,35 @@ const EXPLAIN_EXAMPLES: &str = "Examples:
 
 #[derive(Debug, Args)]
 #[command(after_help = EXPLAIN_EXAMPLES)]
-pub(crate) struct RouteExplainArgs {
+pub struct RouteExplainArgs {
     /// The name that the client requests: a route, a group or a model. It replaces the model in the body or path
     pub(crate) model: String,
     /// The name of the client's key, not its secret [default: the mesh's only key]
     #[arg(long, value_name = "NAME")]
-    pub(crate) key: Option<Name>,
+    pub key: Option<Name>,
     /// A file with the request's JSON body, or - for standard input [default: a one-word prompt]
     #[arg(long, value_name = "FILE")]
-    pub(crate) body: Option<PathBuf>,
+    pub body: Option<PathBuf>,
     /// The request's path and query [default: OpenAI's path for the model's operation]
     #[arg(long)]
-    pub(crate) path: Option<String>,
+    pub path: Option<String>,
     /// A request header; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME:VALUE", value_parser = header)]
-    pub(crate) headers: Vec<(String, String)>,
+    pub headers: Vec<(String, String)>,
     /// Ask an edge of this region [default: one that the tenant's residency allows]
     #[arg(long)]
-    pub(crate) region: Option<RegionName>,
+    pub region: Option<RegionName>,
     /// Ask this edge
     #[arg(long, value_name = "NAME")]
-    pub(crate) edge: Option<Name>,
+    pub edge: Option<Name>,
     /// The client's country, such as DE [default: unknown]
     #[arg(long, value_name = "CODE")]
     pub(crate) country: Option<String>,
     /// The time that rules and prices see, such as 2026-01-31T22:00:00+01:00 [default: now]
     #[arg(long, value_name = "TIME", value_parser = timestamp)]
-    pub(crate) at: Option<WallMs>,
+    pub at: Option<WallMs>,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 fn header(text: &str) -> Result<(String, String), &'static str> {

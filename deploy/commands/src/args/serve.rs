@@ -8,9 +8,9 @@ use clap::Args;
 use settings::HostPort;
 
 pub(crate) const DEFAULT_DATA: &str = "portolan-data";
-pub(crate) const DEFAULT_FILE: &str = "portolan.yaml";
+pub const DEFAULT_FILE: &str = "portolan.yaml";
 /// The default UDP port of a machine's central node. Its edge takes the next one.
-pub(crate) const MESH_PORT: u16 = 7400;
+pub const MESH_PORT: u16 = 7400;
 
 const SERVE_EXAMPLES: &str = "Examples:
   portolan serve
@@ -24,86 +24,86 @@ const INIT_EXAMPLES: &str = "Examples:
 
 #[derive(Debug, Args)]
 #[command(after_help = SERVE_EXAMPLES)]
-pub(crate) struct Serve {
+pub struct Serve {
     /// Configuration file or directory, applied at start and by `portolan reload`; can be repeated [default: portolan.yaml, unless --data is set]
     #[arg(short = 'f', long = "file", value_name = "FILE")]
-    pub(crate) files: Vec<PathBuf>,
+    pub files: Vec<PathBuf>,
     /// Configuration file that is used like --file if it exists, unless --setup is set
     #[arg(long, value_name = "FILE")]
-    pub(crate) optional_file: Option<PathBuf>,
+    pub optional_file: Option<PathBuf>,
     /// Directory for all state; created if it does not exist [default: portolan-data]
     #[arg(long, value_name = "DIR", env = "PORTOLAN_DATA")]
-    pub(crate) data: Option<PathBuf>,
+    pub data: Option<PathBuf>,
     /// Add the providers whose keys are in the environment, and a first tenant and key; the default without files and --data
     #[arg(long, conflicts_with = "files")]
-    pub(crate) setup: bool,
+    pub setup: bool,
     /// Address for clients, IP:PORT; port 0 picks a free one [default: 127.0.0.1:8080]
     #[arg(long, value_name = "ADDR", env = "PORTOLAN_LISTEN", value_parser = listen_address)]
-    pub(crate) listen: Option<SocketAddr>,
+    pub listen: Option<SocketAddr>,
     /// Certificate chain (PEM) with which --listen serves HTTPS; reloaded when it changes
     #[arg(long, value_name = "FILE", requires = "tls_key")]
-    pub(crate) tls_cert: Option<PathBuf>,
+    pub tls_cert: Option<PathBuf>,
     /// Private key (PEM) of --tls-cert
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
-    pub(crate) tls_key: Option<PathBuf>,
+    pub tls_key: Option<PathBuf>,
     /// Address that serves only /healthz, /readyz, /metrics and /metrics/central, without authentication
     #[arg(long, value_name = "ADDR", env = "PORTOLAN_METRICS_LISTEN", value_parser = listen_address)]
-    pub(crate) metrics_listen: Option<SocketAddr>,
+    pub metrics_listen: Option<SocketAddr>,
     /// Region of this gateway; remembered, and a new name renames the region of a single gateway [default: local]
     #[arg(long)]
-    pub(crate) region: Option<RegionName>,
+    pub region: Option<RegionName>,
     /// Join a mesh with a token from `portolan regions add`; later starts do not need it [default: the token in `PORTOLAN_JOIN`]
     #[arg(long, value_name = "TOKEN", conflicts_with = "join_file")]
-    pub(crate) join: Option<String>,
+    pub join: Option<String>,
     /// File with that token, which keeps it out of the list of processes
     #[arg(long, value_name = "FILE")]
-    pub(crate) join_file: Option<PathBuf>,
+    pub join_file: Option<PathBuf>,
     /// Address at which other machines reach this one, on UDP PORT (7400) and PORT+1; remembered [default with --join: the address that the mesh sees]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = mesh_address)]
-    pub(crate) advertise: Option<HostPort>,
+    pub advertise: Option<HostPort>,
     /// Address that DNS answers give to clients, one for each of IPv4 and IPv6; remembered [default: the advertised address]
     #[arg(long, value_name = "IP", num_args = 1.., value_delimiter = ',')]
-    pub(crate) public_address: Vec<IpAddr>,
+    pub public_address: Vec<IpAddr>,
     /// Address to bind for --advertise [default: the same address, or 0.0.0.0:PORT for a name]
     #[arg(long, value_name = "ADDR", requires = "advertise", value_parser = listen_address)]
-    pub(crate) mesh_listen: Option<SocketAddr>,
+    pub mesh_listen: Option<SocketAddr>,
     /// Address of the admin API, which requires mTLS [default: port 7500 of the advertised address, or else a free port on 127.0.0.1]
     #[arg(long, value_name = "ADDR", value_parser = listen_address)]
-    pub(crate) admin_listen: Option<SocketAddr>,
+    pub admin_listen: Option<SocketAddr>,
     /// Address of the web console, which always requires a sign-in [default: 127.0.0.1:7600, or a free port that is remembered]
     #[arg(long, value_name = "ADDR", env = "PORTOLAN_CONSOLE_LISTEN", value_parser = listen_address)]
-    pub(crate) console_listen: Option<SocketAddr>,
+    pub console_listen: Option<SocketAddr>,
     /// Further settings of the edge, in the format of edge.toml
     #[arg(long, value_name = "FILE")]
-    pub(crate) edge_config: Option<PathBuf>,
+    pub edge_config: Option<PathBuf>,
     /// Further settings of central, in the format of central.toml
     #[arg(long, value_name = "FILE")]
-    pub(crate) central_config: Option<PathBuf>,
+    pub central_config: Option<PathBuf>,
     /// Log filter, such as info,mesh=debug [default: warnings and failed requests; info for a service with its own data directory]
     #[arg(long)]
-    pub(crate) log: Option<String>,
+    pub log: Option<String>,
     /// Write logs as JSON, one object per line
     #[arg(long)]
-    pub(crate) log_json: bool,
+    pub log_json: bool,
     #[command(flatten)]
-    pub(crate) acme: super::acme::AcmeArgs,
+    pub acme: super::acme::AcmeArgs,
 }
 
 impl Serve {
-    pub(crate) fn data(&self) -> &Path {
+    pub fn data(&self) -> &Path {
         self.data.as_deref().unwrap_or_else(|| Path::new(DEFAULT_DATA))
     }
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = INIT_EXAMPLES)]
-pub(crate) struct Init {
+pub struct Init {
     /// File to create
     #[arg(default_value = DEFAULT_FILE)]
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
     /// Print JSON
     #[arg(long)]
-    pub(crate) json: bool,
+    pub json: bool,
 }
 
 /// Parses `HOST:PORT`, or a host alone.

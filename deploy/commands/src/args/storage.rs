@@ -5,7 +5,7 @@ use clap::Subcommand;
 use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum StorageCommand {
+pub enum StorageCommand {
     /// Show each node's free space, the days until it is full, and the size and gaps of its usage store
     Show(ReportArgs),
     /// Accept the loss of receipts that no central node has, so that reports of their period work again

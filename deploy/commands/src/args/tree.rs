@@ -15,7 +15,7 @@ use super::{
 };
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub enum Command {
     /// Run a gateway, with the providers' keys in the environment or with portolan.yaml
     Serve(Serve),
     /// Run a demo of three regions on this machine
@@ -146,7 +146,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Models {
+pub enum Models {
     #[command(flatten)]
     Object(Verbs<nouns::Models>),
     #[command(flatten)]
@@ -170,7 +170,7 @@ pub(crate) enum Models {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Routes {
+pub enum Routes {
     #[command(flatten)]
     Object(Verbs<nouns::Routes>),
     /// Show how an edge would route a request now, without calling a model or using limits or budgets
@@ -181,7 +181,7 @@ pub(crate) enum Routes {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Guardrails {
+pub enum Guardrails {
     #[command(flatten)]
     Object(Verbs<nouns::Guardrails>),
     /// Show what a guardrail's rules do with a text, without calling a model
@@ -191,7 +191,7 @@ pub(crate) enum Guardrails {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Mcp {
+pub enum Mcp {
     #[command(flatten)]
     Object(Verbs<nouns::Mcp>),
     #[command(flatten)]
@@ -199,7 +199,7 @@ pub(crate) enum Mcp {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Tenants {
+pub enum Tenants {
     #[command(flatten)]
     Object(Verbs<nouns::Tenants>),
     /// Divide a tenant's keys into applications
@@ -213,7 +213,7 @@ pub(crate) enum Tenants {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Keys {
+pub enum Keys {
     #[command(flatten)]
     Object(Verbs<nouns::Keys>),
     #[command(flatten)]
@@ -221,7 +221,7 @@ pub(crate) enum Keys {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Budgets {
+pub enum Budgets {
     #[command(flatten)]
     Object(Verbs<nouns::Budgets>),
     /// List budgets with their spend and remainder
@@ -236,7 +236,7 @@ pub(crate) enum Budgets {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Auth {
+pub enum Auth {
     /// Trust OpenID Connect providers, for clients and for sign-in
     #[command(subcommand)]
     Issuers(Verbs<nouns::Issuers>),
@@ -259,7 +259,7 @@ pub(crate) enum Auth {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Requests {
+pub enum Requests {
     /// Search requests, newest first
     List(requests::SearchArgs),
     /// Read or delete a tenant's log of redacted prompts and completions
@@ -271,7 +271,7 @@ pub(crate) enum Requests {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum UsageCommand {
+pub enum UsageCommand {
     /// Show receipts (per-request billing records) for one request, or all that match the filters
     Receipts(Receipts),
     /// Print receipts as JSON lines in the order of their arrival, resuming from a saved cursor
@@ -290,7 +290,7 @@ pub(crate) enum UsageCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Config {
+pub enum Config {
     /// Print the current configuration in the format that `apply` reads
     Show {
         /// Print only objects of this kind, such as models or budgets
@@ -381,7 +381,7 @@ pub(crate) enum Config {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Regions {
+pub enum Regions {
     #[command(flatten)]
     Object(Verbs<nouns::Regions>),
     #[command(flatten)]
@@ -389,7 +389,7 @@ pub(crate) enum Regions {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Nodes {
+pub enum Nodes {
     #[command(flatten)]
     Identities(identities::NodesCommand),
     /// Get this node's certificate from central with a token
@@ -434,7 +434,7 @@ pub(crate) enum Nodes {
 
 // The commands of service units and containers, which are also at the top level.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Process {
+pub enum Process {
     /// Request a URL and exit with 0 if its status is 2xx, as a health check for containers
     Probe(ProbeArgs),
     /// Run an edge node (data plane): serves client requests in one region

@@ -6,7 +6,7 @@ use super::{ConfirmArgs, ReportArgs};
 
 /// Output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum OutputFormat {
+pub enum OutputFormat {
     /// Aligned table
     #[default]
     Table,
@@ -18,13 +18,13 @@ pub(crate) enum OutputFormat {
 
 impl UsageFilterArgs {
     /// The format selected by `--format` or `--json`.
-    pub(crate) const fn format(&self) -> OutputFormat {
+    pub const fn format(&self) -> OutputFormat {
         if self.report.json { OutputFormat::Json } else { self.format }
     }
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Usage {
+pub struct Usage {
     /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
     /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, tool, cache, user, minute, hour, day, week,
     /// month, environment, `label:NAME`, tag, `tag:NAME`
@@ -32,74 +32,74 @@ pub(crate) struct Usage {
     pub(crate) by: Vec<String>,
     /// Only requests of today, yesterday, this-month, last-month or a month such as 2026-11; by tenant unless --by is given
     #[arg(long, conflicts_with_all = ["since", "until"])]
-    pub(crate) period: Option<String>,
+    pub period: Option<String>,
     /// Time zone in which days, weeks and months begin, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE")]
     pub(crate) time_zone: Option<String>,
     #[command(flatten)]
-    pub(crate) chosen: UsageFilterArgs,
+    pub chosen: UsageFilterArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Receipts {
+pub struct Receipts {
     /// Request ID, from the x-request-id response header
-    pub(crate) request: Option<String>,
+    pub request: Option<String>,
     #[command(flatten)]
-    pub(crate) chosen: UsageFilterArgs,
+    pub chosen: UsageFilterArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RepriceArgs {
+pub struct RepriceArgs {
     /// Model whose configured price is now the right one
     pub(crate) model: base::ModelName,
     /// Reprice today, yesterday, this-month, last-month or a month such as 2026-11
     #[arg(long, conflicts_with_all = ["since", "until"], required_unless_present = "since")]
-    pub(crate) period: Option<String>,
+    pub period: Option<String>,
     /// Reprice the requests that ended since this time: a day, a timestamp or an age
     #[arg(long, value_name = "TIME")]
-    pub(crate) since: Option<String>,
+    pub since: Option<String>,
     /// Reprice the requests that ended before this time
     #[arg(long, value_name = "TIME")]
-    pub(crate) until: Option<String>,
+    pub until: Option<String>,
     /// Time zone of your statements, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE")]
     pub(crate) time_zone: Option<String>,
     /// Reason, stored with the decision
     #[arg(long, required_unless_present = "dry_run")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     /// Show the differences, and change nothing
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     #[command(flatten)]
-    pub(crate) confirm: ConfirmArgs,
+    pub confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }
 
 /// Filters and output options shared by `usage` and `receipts`.
 #[derive(Debug, Args)]
-pub(crate) struct UsageFilterArgs {
+pub struct UsageFilterArgs {
     /// Only requests that ended since this time: a day (2026-01-31), a timestamp (2026-01-31T12:00:00Z) or an age (90s, 30m, 24h; 7d counts whole hours)
     #[arg(long, value_name = "TIME")]
-    pub(crate) since: Option<String>,
+    pub since: Option<String>,
     /// Only requests that ended before this time
     #[arg(long, value_name = "TIME")]
-    pub(crate) until: Option<String>,
+    pub until: Option<String>,
     /// Only requests from this tenant
     #[arg(long)]
-    pub(crate) tenant: Option<String>,
+    pub tenant: Option<String>,
     /// Only requests from this application
     #[arg(long)]
-    pub(crate) app: Option<String>,
+    pub app: Option<String>,
     /// Only requests made with this API key
     #[arg(long)]
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
     /// Only requests that the client tagged with this scenario
     #[arg(long)]
     pub(crate) scenario: Option<String>,
     /// Only requests whose key, application or tenant had this environment
     #[arg(long)]
-    pub(crate) environment: Option<String>,
+    pub environment: Option<String>,
     /// Only requests whose key, application or tenant had this label; repeatable
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::keys::label)]
     pub(crate) labels: Vec<(String, String)>,
@@ -120,43 +120,43 @@ pub(crate) struct UsageFilterArgs {
     pub(crate) requested_model: Option<String>,
     /// Only requests served by this provider
     #[arg(long)]
-    pub(crate) provider: Option<String>,
+    pub provider: Option<String>,
     /// Only requests sent with this provider key
     #[arg(long)]
-    pub(crate) provider_key: Option<String>,
+    pub provider_key: Option<String>,
     /// Only requests that entered the mesh in this region
     #[arg(long)]
-    pub(crate) region: Option<String>,
+    pub region: Option<String>,
     /// Only requests with this outcome: complete, `caller_gone`, cut, failed, lost
     #[arg(long)]
-    pub(crate) outcome: Option<String>,
+    pub outcome: Option<String>,
     /// Only this kind: call, overhead, crash, shadow, or in totals also correction
     #[arg(long)]
-    pub(crate) kind: Option<String>,
+    pub kind: Option<String>,
     /// Only requests that this routing rule matched
     #[arg(long)]
     pub(crate) rule: Option<String>,
     /// Only requests that took part in this rollout
     #[arg(long)]
-    pub(crate) rollout: Option<String>,
+    pub rollout: Option<String>,
     /// Only requests in this arm of a rollout: baseline, canary
     #[arg(long)]
     pub(crate) arm: Option<String>,
     /// Only requests of this MCP tool, by its server's own name
     #[arg(long)]
-    pub(crate) tool: Option<String>,
+    pub tool: Option<String>,
     /// Only requests that the response cache served (hit), or only the others (an empty value)
     #[arg(long, value_name = "RESULT")]
-    pub(crate) cache: Option<String>,
+    pub cache: Option<String>,
     /// Maximum number of rows
     #[arg(long, value_name = "N", default_value_t = 100_000)]
-    pub(crate) limit: usize,
+    pub limit: usize,
     /// Return incomplete results instead of failing when the queried node is missing receipts
     #[arg(long)]
-    pub(crate) partial: bool,
+    pub partial: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
-    pub(crate) format: OutputFormat,
+    pub format: OutputFormat,
     #[command(flatten)]
-    pub(crate) report: ReportArgs,
+    pub report: ReportArgs,
 }

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum UsageStoreCommand {
+pub enum UsageStoreCommand {
     #[command(flatten)]
     Migration(MigrationCommand),
     /// Print the statements that create the tables in ClickHouse
@@ -26,7 +26,7 @@ pub(crate) enum UsageStoreCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum MigrationCommand {
+pub enum MigrationCommand {
     /// Show which store has the usage, and how many receipts wait for it
     #[command(after_help = "Examples:\n  portolan usage store status")]
     Status(ReportArgs),

@@ -11,15 +11,15 @@ const EXAMPLES: &str = "Examples:
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub(crate) struct VerifyArgs {
+pub struct VerifyArgs {
     /// Model to call, or a name that a wildcard model matches
-    pub(crate) name: ModelName,
+    pub name: ModelName,
     /// Spending cap in dollars [default: the model's `verify.max_cost`, or 0.05]
     #[arg(long, value_name = "USD", value_parser = settings::decimal::dollars)]
     pub(crate) max_cost: Option<NanoUsd>,
     /// Edge that sends the requests [default: one in a region with a replica]
     #[arg(long, value_name = "NAME")]
-    pub(crate) edge: Option<Name>,
+    pub edge: Option<Name>,
     #[command(flatten)]
-    pub(crate) reach: AdminArgs,
+    pub reach: AdminArgs,
 }

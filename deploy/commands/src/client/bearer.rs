@@ -18,7 +18,7 @@ use crate::failure::{CliError, ExitReason};
 use crate::files;
 
 /// The source of a client's `Authorization` header.
-pub(crate) enum Bearer {
+pub enum Bearer {
     None,
     Fixed(String),
     Session(StoredSession),
@@ -26,7 +26,7 @@ pub(crate) enum Bearer {
 
 impl AdminClient {
     /// Creates a client that presents no certificate. It trusts only the CAs in the file `ca`, or else the system's.
-    pub(crate) fn without_certificate(
+    pub fn without_certificate(
         host: &Host,
         nodes: &[String],
         ca: Option<&Path>,

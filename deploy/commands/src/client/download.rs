@@ -16,7 +16,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_ERROR_BYTES: usize = 1024 * 1024;
 
 /// A response whose body is still arriving.
-pub(crate) struct Download {
+pub struct Download {
     pub(super) host: Host,
     pub(super) node: String,
     pub(super) body: Incoming,
@@ -25,7 +25,7 @@ pub(crate) struct Download {
 
 impl Download {
     /// The next bytes of the body; `None` at its end.
-    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, CliError> {
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, CliError> {
         let why = match self.host.timeout(CHUNK_TIMEOUT, self.body.frame()).await {
             Ok(None) => return Ok(None),
             Ok(Some(Ok(frame))) => return Ok(Some(frame.into_data().unwrap_or_default())),

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use central::api::MAX_LISTED_MEMBERS;
+use central_api::MAX_LISTED_MEMBERS;
 use serde::{Deserialize, Serialize};
 use settings::HostPort;
 
@@ -13,24 +13,24 @@ use crate::files::{self, ReadAccess};
 
 /// The place of the learned addresses.
 #[derive(Debug)]
-pub(crate) struct MemberCache {
-    pub(crate) path: PathBuf,
+pub struct MemberCache {
+    pub path: PathBuf,
     /// A context's own addresses. Empty for a data directory, whose node is always tried first.
-    pub(crate) seeds: Vec<String>,
+    pub seeds: Vec<String>,
 }
 
 /// The content of the file.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LearnedMembers {
+pub struct LearnedMembers {
     /// A context with other addresses may be of another mesh, and starts anew.
     seeds: Vec<String>,
-    pub(crate) members: Vec<String>,
+    pub members: Vec<String>,
     /// The address that responded last. It is tried first, so that a dead machine delays only one command.
     pub(super) preferred: Option<String>,
 }
 
 impl MemberCache {
-    pub(crate) fn read(&self) -> LearnedMembers {
+    pub fn read(&self) -> LearnedMembers {
         let saved = files::read(&self.path).ok().and_then(|text| serde_json::from_str(&text).ok());
         saved.filter(|saved: &LearnedMembers| saved.seeds == self.seeds).unwrap_or_default()
     }

@@ -9,7 +9,7 @@ use crate::args::{ContextArgs, ContextCommand};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{environment, files, out};
 
-pub(crate) fn run(options: ContextArgs) -> CliResult {
+pub fn run(options: ContextArgs) -> CliResult {
     let path = super::required_file_path(&environment::variable)?;
     let file = apply(&path, options.command)?;
     let is_current = |name: &String| file.current.as_ref() == Some(name);

@@ -19,9 +19,9 @@ const LOGIN_HINT: &str = "sign in again with `portolan auth login`";
 #[derive(Debug)]
 pub(crate) struct LoginTarget {
     path: PathBuf,
-    pub(crate) name: String,
-    pub(crate) admin: Vec<String>,
-    pub(crate) ca: Option<PathBuf>,
+    pub name: String,
+    pub admin: Vec<String>,
+    pub ca: Option<PathBuf>,
 }
 
 impl LoginTarget {
@@ -109,7 +109,7 @@ pub(crate) fn remove(
 
 /// The place of a session. The file is read for each request, because other commands renew the same session.
 #[derive(Debug)]
-pub(crate) struct StoredSession {
+pub struct StoredSession {
     path: PathBuf,
     name: String,
     /// The addresses that get the token. The context must still list them.

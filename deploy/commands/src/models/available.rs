@@ -3,9 +3,9 @@
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
+use crate::admin::objects::cell;
+use crate::admin::with_admin;
 use crate::args::AdminArgs;
-use crate::commands::objects::cell;
-use crate::commands::with_admin;
 use crate::failure::CliResult;
 use crate::out::{self, Table};
 

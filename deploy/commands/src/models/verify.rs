@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use central::api::{CheckRow, VerifyRequest, VerifyResponse, status_name};
+use central_api::{CheckRow, VerifyRequest, VerifyResponse, status_name};
 use settings::escape_controls;
 use wire::verification::CheckStatus;
 
+use crate::admin::with_admin;
 use crate::args::VerifyArgs;
-use crate::commands::with_admin;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::{self, style};
 

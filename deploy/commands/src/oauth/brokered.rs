@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use base::Name;
 use bytes::Bytes;
-use central::api::{FinishLoginRequest, LoginOutcome, StartLoginRequest, StartedLogin};
-use central::oidc::OAuthError;
+use central_api::{FinishLoginRequest, LoginOutcome, StartLoginRequest, StartedLogin};
+use central_oidc::OAuthError;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::{Request, Response, StatusCode};

@@ -1,6 +1,6 @@
 //! Tests the OAuth client against scripted responses.
 
-use central::oidc::read_response;
+use central_oidc::read_response;
 use runtime::Lock;
 use serde_json::json;
 use test_kit::{Handler, HttpOptions, TestServer, body, listen, response};

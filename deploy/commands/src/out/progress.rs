@@ -14,7 +14,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(2);
 const LOG_WAIT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The progress of one phase. On a terminal it is one line, which is erased when the phase ends.
-pub(crate) struct ProgressLine {
+pub struct ProgressLine {
     host: Host,
     phase: &'static str,
     is_terminal: bool,
@@ -24,12 +24,12 @@ pub(crate) struct ProgressLine {
 }
 
 impl ProgressLine {
-    pub(crate) fn new(host: &Host, phase: &'static str) -> Self {
+    pub fn new(host: &Host, phase: &'static str) -> Self {
         Self { host: host.clone(), phase, is_terminal: io::stderr().is_terminal(), due: host.now(), width: 0 }
     }
 
     /// Reports that `done` bytes are processed, of `size` if that is known.
-    pub(crate) fn update(&mut self, done: u64, size: Option<u64>) {
+    pub fn update(&mut self, done: u64, size: Option<u64>) {
         let now = self.host.now();
         if now < self.due {
             return;
@@ -59,7 +59,7 @@ impl Drop for ProgressLine {
 }
 
 /// Shows the seconds since `started` until it is dropped. Work that ends soon shows nothing.
-pub(crate) async fn show_wait(host: &Host, phase: &'static str, started: Mono) -> ! {
+pub async fn show_wait(host: &Host, phase: &'static str, started: Mono) -> ! {
     let mut line = ProgressLine::new(host, phase);
     loop {
         host.sleep(if line.is_terminal { TERMINAL_INTERVAL } else { LOG_WAIT_INTERVAL }).await;
@@ -70,7 +70,7 @@ pub(crate) async fn show_wait(host: &Host, phase: &'static str, started: Mono) -
 }
 
 /// Formats a size to a tenth of a MiB, rounded up.
-pub(crate) fn mebibytes(bytes: u64) -> String {
+pub fn mebibytes(bytes: u64) -> String {
     let tenths = bytes.saturating_mul(10).div_ceil(1024 * 1024);
     format!("{}.{} MiB", tenths / 10, tenths % 10)
 }

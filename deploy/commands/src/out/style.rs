@@ -18,7 +18,7 @@ pub(crate) const HINT: Style = AnsiColor::Cyan.on_default();
 static COLORED: OnceLock<(bool, bool)> = OnceLock::new();
 
 /// Applies `--color` to the rest of the process.
-pub(crate) fn init(choice: ColorChoice) {
+pub fn init(choice: ColorChoice) {
     let is_unwanted = environment::variable("NO_COLOR").is_some()
         || environment::variable("TERM").is_some_and(|term| term == "dumb");
     let decide = |is_terminal: bool| match choice {

@@ -2,21 +2,21 @@
 
 use std::fmt::Write as _;
 
-use central::api::csv_cell;
+use central_api::csv_cell;
 use settings::escape_controls;
 
 use super::style;
 
 /// A table with aligned columns. The first row is the header.
 #[derive(Debug, Default)]
-pub(crate) struct Table {
+pub struct Table {
     rows: Vec<Vec<String>>,
     /// Number of leading columns that hold text even where it looks like a number.
     text_columns: usize,
 }
 
 impl Table {
-    pub(crate) fn new(heading: &[&str]) -> Self {
+    pub fn new(heading: &[&str]) -> Self {
         let mut table = Self::default();
         table.row(heading.iter().map(|&cell| cell.to_owned()).collect());
         table
@@ -28,12 +28,12 @@ impl Table {
         self
     }
 
-    pub(crate) fn row(&mut self, cells: Vec<String>) {
+    pub fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells.into_iter().map(|cell| escape_controls(&cell).into_owned()).collect());
     }
 
     /// Drops the columns with these headings.
-    pub(crate) fn without(mut self, headings: &[&str]) -> Self {
+    pub fn without(mut self, headings: &[&str]) -> Self {
         let kept: Vec<_> =
             self.rows.iter().take(1).flatten().map(|one| !headings.contains(&one.as_str())).collect();
         for row in &mut self.rows {
@@ -44,7 +44,7 @@ impl Table {
     }
 
     /// Formats the table as CSV (RFC 4180, but with LF line endings).
-    pub(crate) fn csv(&self) -> String {
+    pub fn csv(&self) -> String {
         let line = |row: &Vec<String>| {
             let cells = row.iter().enumerate().map(|(at, cell)| csv_cell(cell, at < self.text_columns));
             format!("{}\n", cells.collect::<Vec<_>>().join(","))
@@ -52,12 +52,12 @@ impl Table {
         self.rows.iter().map(line).collect()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.rows.len() <= 1
     }
 
     /// Prints [`Self::text`] with a highlighted header.
-    pub(crate) fn print(&self, indent: usize) {
+    pub fn print(&self, indent: usize) {
         if let Some((heading, rows)) = self.text(indent).split_once('\n') {
             super::styled_line(style::HEADING, heading);
             super::raw(rows);
@@ -65,7 +65,7 @@ impl Table {
     }
 
     /// Formats the table with each line indented by `indent` spaces.
-    pub(crate) fn text(&self, indent: usize) -> String {
+    pub fn text(&self, indent: usize) -> String {
         let mut widths = Vec::new();
         for (at, cell) in self.rows.iter().flat_map(|row| row.iter().enumerate()) {
             if at == widths.len() {

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use base::WallMs;
 use bytes::Bytes;
+use edge_pipeline::services::Edge;
 use egress::HttpClient;
 use geo::GeoDatabase;
 use runtime::{AbortOnDrop, Host, Lock, OpenMode, write_atomic};
 use wire::dns::DnsProblem;
-
-use crate::pipeline::services::Edge;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The delay after a failed download, which doubles up to [`MAX_RETRY_DELAY`].

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name, RegionName, Role};
+use edge_pipeline::services::Edge;
 use geo::GeoPoint;
 use geodns::{GeoService, LiveZone};
 use mesh::{MeshConnection, MeshError};
@@ -19,8 +20,6 @@ use wire::health::{HealthReport, REPORT_INTERVAL};
 use zone::EdgeDnsState;
 use zone::announced::AnnouncedEdges;
 use zone::config::DnsConfig;
-
-use crate::pipeline::services::Edge;
 
 /// Name of the saved announcements in the data directory.
 const FILE: &str = "dns-edges";

@@ -5,11 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use base::{Mono, Name};
+use edge_front::config::{ClientSettings, IngressConfig, TlsSource};
+use edge_front::ingress::{BindError, ListenerOpener};
 use runtime::{Host, StopHandle};
 use wire::dns::{Announcement, DnsProblem};
-
-use crate::config::{ClientSettings, IngressConfig, TlsSource};
-use crate::ingress::{BindError, ListenerOpener};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -56,7 +55,7 @@ impl PublicPort {
                 tls: Some(TlsSource::Acme(certificate.clone())),
                 http3: true,
                 public_port: None,
-                metrics: crate::config::MetricsAccess::Off,
+                metrics: edge_front::config::MetricsAccess::Off,
                 challenges_only: false,
                 clients: ClientSettings::default(),
             };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::{Mono, template};
 use bytes::Bytes;
+use edge_front::config::placement::{DriverApi, KubernetesConfig, PLACEHOLDERS, PlacementDriver};
 use egress::{HttpClient, Origin, UpstreamTls};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request};
@@ -16,7 +17,6 @@ use telemetry::redact::redact;
 
 use super::liveness::PortState;
 use super::{PlacementAgent, RosterEntry};
-use crate::config::placement::{DriverApi, KubernetesConfig, PLACEHOLDERS, PlacementDriver};
 
 /// Enough for a list of several hundred pods.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;

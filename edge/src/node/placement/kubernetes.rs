@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use base::Mono;
+use edge_front::config::placement::{KubernetesConfig, PlacementDriver};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -16,7 +17,6 @@ use wire::regions::ReplicaStage;
 
 use super::pods::{ActivePods, DELETION_COST, MARK};
 use super::{PlacementAgent, RosterEntry};
-use crate::config::placement::{KubernetesConfig, PlacementDriver};
 
 const POD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The wait for a pod's containers after which its reason is reported.

@@ -9,12 +9,12 @@ use std::io;
 use std::time::Duration;
 
 use base::template;
+use edge_front::config::placement::PlacementDriver;
 use egress::Origin;
 use upstream::TripReason;
 use wire::regions::ReplicaProblemKind;
 
 use super::{POLL_INTERVAL, PlacementAgent, RosterEntry};
-use crate::config::placement::PlacementDriver;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

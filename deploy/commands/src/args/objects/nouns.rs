@@ -36,7 +36,7 @@ macro_rules! nouns {
     ($($name:ident = $noun:expr,)+) => {
         $(
             #[derive(Debug)]
-            pub(crate) struct $name;
+            pub struct $name;
 
             impl Declared for $name {
                 const NOUN: &Noun = &$noun;
@@ -44,7 +44,7 @@ macro_rules! nouns {
         )+
 
         #[cfg(test)]
-        pub(crate) const ALL: &[&Noun] = &[$($name::NOUN),+];
+        pub const ALL: &[&Noun] = &[$($name::NOUN),+];
     };
 }
 

@@ -1,0 +1,77 @@
+//! The admin handler that streams a backup.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use central_core::access::Permission;
+use central_services::backup::{BackupExport, ExportError};
+use http::header::CONTENT_TYPE;
+use tokio::sync::{OwnedMutexGuard, mpsc};
+
+use super::http::error::AdminError;
+use super::http::extract::QueryParams;
+use super::http::routes::Routes;
+use super::members::audit;
+use super::{ActorExtension, AdminState, SharedState};
+
+/// Chunks queued for the connection.
+const QUEUED_CHUNKS: usize = 8;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/v1/backup", download, Permission::Administer)
+        .describe("download_backup", "Streams a backup; a failure midway ends it early, so verify the file.")
+        .query::<bool>("local", "Whether to send this node's state without asking a majority.")
+        .returns_bytes("application/octet-stream");
+}
+
+/// A failure after the response has begun ends the body early, which verification detects.
+async fn download(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    QueryParams(pairs): QueryParams,
+) -> Result<Response, AdminError> {
+    let local = match pairs.as_slice() {
+        [] => false,
+        [(name, value)] if name == "local" && (value == "true" || value == "false") => value == "true",
+        _other => return Err(AdminError::bad_request("the only parameter is local=true")),
+    };
+    let (mut export, turn) = match admin.begin_backup(local).await {
+        Ok(begun) => begun,
+        Err(error) => {
+            audit(&by, "back up", "", &Err::<(), _>(AdminError::unavailable(error.message())));
+            return Err(error);
+        }
+    };
+    // From level 5 on, the backup itself has the caller's binding.
+    export.manifest.operator = by.principal.certificate().filter(|_name| !admin.tracks_sources()).cloned();
+    let (chunks, mut queue) = mpsc::channel(QUEUED_CHUNKS);
+    drop(admin.host.spawn("backup", async move {
+        let what = format!("log index {}", export.manifest.revision);
+        let sent = export.send(chunks.clone()).await.map_err(unavailable);
+        audit(&by, "back up", &what, &sent);
+        // The next backup may begin as soon as the client sees the end of this one.
+        drop((turn, chunks));
+    }));
+    let body = futures_util::stream::poll_fn(move |context| {
+        queue.poll_recv(context).map(|chunk| chunk.map(Ok::<_, !>))
+    });
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(body)).into_response())
+}
+
+impl AdminState {
+    async fn begin_backup(&self, local: bool) -> Result<(BackupExport, OwnedMutexGuard<()>), AdminError> {
+        let turn = Arc::clone(&self.backup_turn).try_lock_owned();
+        let turn = turn.map_err(|_held| AdminError::unavailable("this node is already sending a backup"))?;
+        let node = (self.overview.links.endpoint().identity(), self.data.as_path());
+        let export = BackupExport::begin(&self.host, node, (&self.consensus, &self.usage), local).await;
+        Ok((export.map_err(unavailable)?, turn))
+    }
+}
+
+fn unavailable(error: ExportError) -> AdminError {
+    AdminError::unavailable(error.to_string())
+}

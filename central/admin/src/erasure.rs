@@ -1,0 +1,91 @@
+//! Ends the grace period of a tenant's content: on request, and when an operator deletes the tenant.
+
+use axum::Extension;
+use axum::extract::State;
+use base::{Feature, TenantName};
+use central_api::ChangeResponse;
+use central_core::access::Permission::Administer;
+use central_core::tenants::retention::Erasure;
+use central_core::{Command, ReplicatedState};
+use http::StatusCode;
+use wire::catalog::ObjectId;
+
+use super::http::error::AdminError;
+use super::http::extract::PathParams;
+use super::http::routes::Routes;
+use super::members::audit;
+use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .delete("/v1/retained/{tenant}", erase, Administer)
+        .describe(
+            "erase_retained_content",
+            "Lets edges erase what they keep of former tenants of a name, and what its present settings exclude.",
+        )
+        .status(StatusCode::CONFLICT);
+}
+
+async fn erase(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    PathParams(tenant): PathParams<TenantName>,
+) -> ApiResult<ChangeResponse> {
+    let done = admin.erase_tenant(&tenant).await;
+    audit(&by, "erase tenant", tenant.as_str(), &done);
+    done.map(Json)
+}
+
+impl AdminState {
+    /// Makes the deletion of `ids`, which `done` reports, final.
+    pub(super) async fn finish_deletion(
+        &self,
+        ids: &[ObjectId],
+        mut done: ChangeResponse,
+    ) -> Result<ChangeResponse, AdminError> {
+        let is_tenant = ids.iter().any(|id| matches!(id, ObjectId::Tenant(_)));
+        if !done.changed || !(is_tenant || ids.iter().any(|id| matches!(id, ObjectId::App(..)))) {
+            return Ok(done);
+        }
+        if self.consensus.read(|state| state.supports(Feature::ObjectRetention)) {
+            let erasure = Command::Erase(Erasure::Deletion(done.epoch));
+            self.consensus.propose(erasure).await.map_err(|error| {
+                AdminError::unknown(&format!(
+                    "it is deleted, but its content may be kept ({error}); `portolan tenants erase` erases a tenant's"
+                ))
+            })?;
+        } else if is_tenant {
+            let note = Feature::ObjectRetention.upgrade_message("erasing its content");
+            done.text.insert_str(0, &format!("! {note}\n"));
+        }
+        Ok(done)
+    }
+
+    async fn erase_tenant(&self, name: &TenantName) -> Result<ChangeResponse, AdminError> {
+        self.consensus.read_index_for_change().await?;
+        if !self.consensus.read(|state| state.supports(Feature::ObjectRetention)) {
+            return Err(AdminError::conflict(Feature::ObjectRetention.upgrade_message("erasing content")));
+        }
+        let is_known = self.consensus.read(|state| {
+            state.catalog().tenants.contains_key(name) || state.used_names().has_ended(&name.clone().into())
+        });
+        if !is_known {
+            return Err(AdminError::not_found(format!(
+                "no tenant has or had the name {name}; check its spelling"
+            )));
+        }
+        let changed = self.consensus.read(|state| state.retention().has_tenant(name));
+        let text = if changed {
+            self.consensus.propose(Command::Erase(Erasure::Tenant(name.clone()))).await?;
+            format!(
+                "edges erase the content of former tenants named {name}, and what a present one's settings exclude; a stopped \
+                 edge does so when it returns"
+            )
+        } else {
+            format!(
+                "no content of {name} is in its grace period; `portolan tenants delete` erases a present tenant's"
+            )
+        };
+        Ok(ChangeResponse { epoch: self.consensus.read(ReplicatedState::epoch), changed, text })
+    }
+}

@@ -1,0 +1,50 @@
+//! Admin handlers for the default scope of rate and concurrency limits.
+
+use axum::Extension;
+use axum::extract::State;
+use central_api as api;
+use central_api::LimitDefault;
+use central_core::Command;
+use central_core::access::Permission::{Administer, ReadMesh};
+use central_monitor::problems::count_unscoped;
+
+use super::http::extract::JsonBody;
+use super::http::routes::Routes;
+use super::members::audit;
+use super::propose::ChangeStep;
+use super::{ActorExtension, ApiResult, Json, SharedState};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/v1/limits", read, ReadMesh)
+        .describe("get_limit_default", "Returns how limits without a scope are counted.");
+    routes
+        .post("/v1/limits", change, Administer)
+        .describe("set_limit_default", "Sets how limits without a scope are counted.");
+}
+
+async fn read(State(admin): SharedState) -> ApiResult<api::LimitsResponse> {
+    let (is_shared, catalog) =
+        admin.consensus.read(|state| (state.identities().shares_limits, state.shared_catalog()));
+    let default = if is_shared { LimitDefault::Shared } else { LimitDefault::Edge };
+    Ok(Json(api::LimitsResponse { default, unscoped: count_unscoped(&catalog) }))
+}
+
+async fn change(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    JsonBody(request): JsonBody<api::LimitsRequest>,
+) -> ApiResult<api::ChangeResponse> {
+    let is_shared = request.default == LimitDefault::Shared;
+    let counted = if is_shared { "shared between nodes" } else { "counted by each node alone" };
+    let done = admin
+        .commit_change(&by, |_current| async move {
+            Ok(ChangeStep::Propose(
+                Command::ShareLimits(is_shared),
+                format!("limits without a scope are {counted}"),
+            ))
+        })
+        .await;
+    audit(&by, "set the default of limits", counted, &done);
+    done.map(Json)
+}

@@ -1,0 +1,217 @@
+//! Admin handlers for regions and placement: status, orders and latches.
+
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::State;
+use base::RegionName;
+use central_api as api;
+use central_core::access::Permission;
+use central_core::catalog::rename::RegionRename;
+use central_core::regions::{LatchCause, Rollout, SteerCommand};
+use central_core::{Command, CommandReply};
+use wire::regions::{Latch, OrderKind, SiteName, TrafficOrder};
+
+use super::http::error::AdminError;
+use super::http::extract::{JsonBody, PathParams};
+use super::http::routes::Routes;
+use super::members::audit;
+use super::propose::ChangeStep;
+use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/v1/regions", list, Permission::ReadMesh)
+        .describe("get_regions", "Returns this node's view of sites, models and latches.");
+    routes
+        .get("/v1/regions/plan", plan, Permission::ReadMesh)
+        .describe("get_traffic_plan", "Returns the traffic weights by model, residency and region.");
+    routes
+        .post("/v1/regions/{site}/drain", drain, Permission::Operate)
+        .describe("drain_site", "Drains a region or a provider; 409 if requests would have nowhere to go.");
+    routes.post("/v1/regions/{site}/shift", shift, Permission::Operate).describe(
+        "shift_site",
+        "Moves traffic off a site at once; 409 if requests would have nowhere to go.",
+    );
+    routes
+        .post("/v1/regions/{site}/latch", latch, Permission::Operate)
+        .describe("latch_model", "Takes a model or a replica at a site out of service until it is returned.");
+    routes
+        .post("/v1/regions/{site}/return", return_site, Permission::Operate)
+        .describe("return_site", "Returns a site, or one model at it, to service.");
+    routes.post("/v1/regions/{site}/rename", rename, Permission::Administer).describe(
+        "rename_region",
+        "Renames a region in the configuration and in reports, as a step of `portolan serve --region`.",
+    );
+    routes
+        .get("/v1/placement", placement, Permission::ReadMesh)
+        .describe("get_placement", "Returns the fleets, their goals and the state of each placed model.");
+    routes
+        .post("/v1/placement/plan", propose, Permission::Operate)
+        .describe("plan_placement", "Proposes a placement, and changes nothing.");
+    routes.post("/v1/placement/apply", apply, Permission::Operate).describe(
+        "apply_placement",
+        "Applies a proposal's `rollout`; 409 if another was applied in between.",
+    );
+    routes
+        .post("/v1/placement/auto", auto, Permission::Operate)
+        .describe("set_auto_placement", "Turns automatic placement on or off.");
+}
+
+async fn list(State(admin): SharedState) -> Json<api::RegionsResponse> {
+    Json(admin.regions.overview())
+}
+
+async fn plan(State(admin): SharedState) -> Json<api::TrafficPlanResponse> {
+    Json(admin.regions.traffic())
+}
+
+async fn drain(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    PathParams(site): PathParams<SiteName>,
+    JsonBody(request): JsonBody<api::SiteOrderRequest>,
+) -> ApiResult<api::RegionsResponse> {
+    admin.order(&by, "drain", OrderKind::Drain, site, request).await
+}
+
+async fn shift(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    PathParams(site): PathParams<SiteName>,
+    JsonBody(request): JsonBody<api::SiteOrderRequest>,
+) -> ApiResult<api::RegionsResponse> {
+    admin.order(&by, "shift", OrderKind::Shift, site, request).await
+}
+
+async fn latch(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    PathParams(site): PathParams<SiteName>,
+    JsonBody(request): JsonBody<api::SiteLatchRequest>,
+) -> ApiResult<api::RegionsResponse> {
+    let api::SiteLatchRequest { model, replica } = request;
+    let latch = Latch { site, model, replica };
+    admin.steer(&by, "latch", &latch.to_string(), SteerCommand::Latch(latch, LatchCause::Operator)).await?;
+    Ok(Json(admin.regions.overview()))
+}
+
+async fn return_site(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    PathParams(site): PathParams<SiteName>,
+    JsonBody(request): JsonBody<api::SiteReturnRequest>,
+) -> ApiResult<api::RegionsResponse> {
+    let api::SiteReturnRequest { model } = request;
+    let what = model.as_ref().map_or_else(|| site.to_string(), |model| format!("{model} at {site}"));
+    admin.steer(&by, "return", &what, SteerCommand::Return(site, model)).await?;
+    Ok(Json(admin.regions.overview()))
+}
+
+async fn rename(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    PathParams(from): PathParams<RegionName>,
+    JsonBody(api::RenameRequest { to }): JsonBody<api::RenameRequest>,
+) -> ApiResult<api::ChangeResponse> {
+    let what = format!("{from} to {to}");
+    let rename = RegionRename { from, to };
+    let done = admin.commit_change(&by, |_current| std::future::ready(admin.plan_rename(&by, &rename))).await;
+    super::catalog::audit(&by, "rename region", &what, &done);
+    done.map(Json)
+}
+
+async fn placement(State(admin): SharedState) -> ApiResult<api::PlacementResponse> {
+    admin.consensus.read_index().await?;
+    Ok(Json(admin.regions.placement()))
+}
+
+async fn propose(State(admin): SharedState) -> ApiResult<api::ProposalResponse> {
+    admin.consensus.read_index().await?;
+    Ok(Json(admin.regions.propose_placement()))
+}
+
+async fn apply(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    JsonBody(rollout): JsonBody<Rollout>,
+) -> ApiResult<api::PlacementResponse> {
+    admin
+        .steer(
+            &by,
+            "apply placement",
+            &format!("{} moves", rollout.waves.iter().flatten().count()),
+            SteerCommand::Place(rollout),
+        )
+        .await?;
+    Ok(Json(admin.regions.placement()))
+}
+
+async fn auto(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    JsonBody(request): JsonBody<api::AutoPlacementRequest>,
+) -> ApiResult<api::PlacementResponse> {
+    let api::AutoPlacementRequest { on } = request;
+    admin.steer(&by, "automatic placement", if on { "on" } else { "off" }, SteerCommand::Auto(on)).await?;
+    Ok(Json(admin.regions.placement()))
+}
+
+impl AdminState {
+    fn plan_rename(&self, by: &Actor, rename: &RegionRename) -> Result<ChangeStep, AdminError> {
+        let RegionRename { from, to } = rename;
+        let text = format!("region {from} has the name {to}");
+        if from == to || self.consensus.read(|state| state.renamed_regions().get(from) == Some(to)) {
+            return Ok(ChangeStep::Unchanged(text));
+        }
+        // An edge that still has the old name would delete the content that its region may no longer keep.
+        if self.regions.reports.lock().reporting(self.host.now()) > 0 {
+            return Err(AdminError::conflict(format!(
+                "an edge is running; stop the gateway, and start it with `portolan serve --region {to}`"
+            )));
+        }
+        Ok(ChangeStep::Propose(Command::RenameRegion(Box::new((rename.clone(), by.name.clone()))), text))
+    }
+
+    async fn order(
+        &self,
+        by: &Actor,
+        action: &str,
+        kind: OrderKind,
+        site: SiteName,
+        request: api::SiteOrderRequest,
+    ) -> ApiResult<api::RegionsResponse> {
+        let span = request.for_s.map(Duration::from_secs);
+        if span.is_some_and(|span| span.is_zero() || span > TrafficOrder::MAX_DURATION) {
+            return Err(AdminError::bad_request("an order must last between 1 second and 72 hours"));
+        }
+        self.steer(
+            by,
+            action,
+            &site.to_string(),
+            SteerCommand::Order { site, kind, span, force: request.force },
+        )
+        .await?;
+        Ok(Json(self.regions.overview()))
+    }
+
+    async fn steer(
+        &self,
+        by: &Actor,
+        action: &str,
+        what: &str,
+        steer: SteerCommand,
+    ) -> Result<(), AdminError> {
+        let done = match self.consensus.propose(Command::Steer(steer)).await {
+            Ok(CommandReply::Refused(refusal)) => Err(refusal.into()),
+            Ok(_done) => Ok(()),
+            Err(error) => Err(error.into()),
+        };
+        audit(by, action, what, &done);
+        // Catch up so that the response shows the change. The change is committed even if this read fails.
+        if done.is_ok() {
+            drop(self.consensus.read_index().await);
+        }
+        done
+    }
+}

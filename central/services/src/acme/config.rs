@@ -1,0 +1,192 @@
+//! The `[acme]` table of `central.toml`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use base::Name;
+use central_core::acme::{CertificateRequest, CertificateSpec, ValidationMethod};
+use central_core::yaml::integrations::parse_directory;
+use central_core::yaml::integrations::{domain, email, is_http_challenge};
+use settings::scalar::{NAME, PATH, REGION_NAME, STRING, U32};
+use settings::shape::{BOOLEAN, Shape, TEXT, TEXTS};
+use settings::{SettingValue, flag, table, text};
+
+use crate::secret_source::SecretSource;
+
+const MAX_CERTIFICATES: usize = 32;
+
+/// The limit of Let's Encrypt.
+const MAX_DOMAINS: usize = 100;
+
+/// The CA, the account and the certificates to keep valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AcmeConfig {
+    /// URL of the CA's directory.
+    pub directory: String,
+    /// `mailto:` URLs.
+    pub contacts: Vec<String>,
+    /// PEM file of CAs to trust for the directory, in addition to the public ones.
+    pub authorities: Option<PathBuf>,
+    /// The binding to an existing account, which some CAs require.
+    pub external_account: Option<ExternalAccount>,
+    /// The certificates, by the name that listeners use.
+    pub certificates: BTreeMap<Name, CertificateSpec>,
+}
+
+/// An external account binding (RFC 8555, 7.3.4).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExternalAccount {
+    /// The key's ID at the CA.
+    pub key_id: String,
+    /// The HMAC key in Base64.
+    pub key: SecretSource,
+}
+
+table! {
+    pub const ACME = fn read(fields) -> AcmeConfig;
+    /// The CA's directory. `http` is accepted only for a loopback address.
+    directory: required(TEXT.parsed_by(directory));
+    /// Must be `true`: you accept the CA's terms of service.
+    accept_terms: custom(Shape::Required(&BOOLEAN), fields.optional("accept_terms", flag));
+    {
+        match accept_terms {
+            Some(None) => fields.missing("accept_terms", "is required; read the CA's terms, then set it to true"),
+            Some(Some(false)) => fields.invalid("accept_terms", "must be true; a CA issues only under its terms"),
+            Some(Some(true)) | None => {}
+        }
+    }
+    /// An e-mail address, given to the CA with the account.
+    contact: optional(TEXT.parsed_by(email));
+    /// PEM file of CAs to trust for `directory`, in addition to the public ones and the system's.
+    authorities: optional(PATH);
+    /// An external account binding (EAB), for CAs that require one.
+    external_account: nested(EXTERNAL_ACCOUNT, external_account);
+    /// The certificates to keep valid. Range: 0 to 32.
+    listed "certificates": each(CERTIFICATE, |fields| certificate(fields, directory.as_deref().unwrap_or_default()));
+    {
+        let listed = listed?;
+        if listed.len() > MAX_CERTIFICATES {
+            fields.invalid("certificates", format!("may have at most {MAX_CERTIFICATES} entries"));
+        }
+        let mut certificates = BTreeMap::new();
+        for (at, (name, spec)) in listed.into_iter().enumerate() {
+            if certificates.insert(name, spec).is_some() {
+                fields.invalid(&format!("certificates[{at}].name"), "is already used by another certificate");
+            }
+        }
+    }
+    => AcmeConfig {
+        directory: directory?,
+        contacts: contact?.iter().map(|address| format!("mailto:{address}")).collect(),
+        authorities: authorities?,
+        external_account: external_account?,
+        certificates,
+    }
+}
+
+table! {
+    const EXTERNAL_ACCOUNT = fn external_account(fields) -> ExternalAccount;
+    /// The external account's key ID.
+    key_id: required(STRING);
+    /// File with its HMAC key in Base64, read at registration.
+    key "key_file": required(TEXT.read_by(SecretSource::parse_file));
+}
+
+table! {
+    const CERTIFICATE = fn certificate(fields, directory: &str) -> (Name, CertificateSpec);
+    /// The name that listeners use in `tls.acme`.
+    name: required(NAME);
+    /// ASCII names. A wildcard begins with `*.`.
+    domains: custom(Shape::Required(&Shape::Range(&TEXTS, &1, &MAX_DOMAINS)), fields.list("domains", domain));
+    /// How the CA validates the domains. Default: `dns-01`.
+    is_http "challenge": optional(Shape::OneOf(&["dns-01", "http-01"]).read_by(is_http_challenge));
+    /// Serves all DNS-01 challenges at `_acme-challenge.ALIAS`, for domains that point there by CNAME.
+    alias "dns_alias": optional(TEXT.parsed_by(domain));
+    /// Only edges in these regions get the key. Default: all.
+    regions: optional_list(REGION_NAME);
+    /// A certificate profile that the CA offers. Default: the CA's default.
+    profile: optional(STRING);
+    /// Any change orders a new certificate with a new key at once.
+    generation: or(U32, 0);
+    {
+        let domains: BTreeSet<String> = domains?.into_iter().flatten().collect();
+        let is_http = is_http?.unwrap_or(false);
+        let alias = alias?;
+        let regions = regions?;
+        if !(1..=MAX_DOMAINS).contains(&domains.len()) {
+            fields
+                .invalid("domains", format!("must list 1 to {MAX_DOMAINS} names, such as [\"api.example.com\"]"));
+        }
+        if is_http && domains.iter().any(|domain| domain.starts_with('*')) {
+            fields.invalid("challenge", "must be \"dns-01\" for a wildcard");
+        }
+        if alias.as_ref().is_some_and(|alias| is_http || alias.starts_with('*')) {
+            fields.invalid("dns_alias", "needs `challenge = \"dns-01\"`, and may not be a wildcard");
+        }
+        if regions.as_ref().is_some_and(Vec::is_empty) {
+            fields.invalid("regions", "would give the certificate to no edge; leave it out for all regions");
+        }
+        let request = CertificateRequest {
+            directory: directory.to_owned(),
+            domains,
+            profile: profile?,
+            generation: generation?,
+        };
+        let validation = if is_http { ValidationMethod::Http } else { ValidationMethod::Dns { alias } };
+    }
+    => (name?, CertificateSpec { request, validation, regions: regions.map(BTreeSet::from_iter) })
+}
+
+fn directory(value: &SettingValue) -> Result<String, String> {
+    parse_directory(&text(value)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use central::config::CentralConfig;
+
+    use super::*;
+
+    const NODE: &str = "data = 'd'\nid = 1\n[mesh]\nlisten = '127.0.0.1:1'\ncredentials = 'c'\n\
+                        [admin]\nlisten = '127.0.0.1:2'\n[acme]\n";
+
+    #[test]
+    fn the_spelling_and_order_of_domains_do_not_change_the_request() {
+        let text = format!(
+            "seal_keys = 's'\n{NODE}directory = 'https://ca.test/dir'\naccept_terms = true\ncontact = 'a@b.test'\n\
+             [[acme.certificates]]\nname = 'api'\ndomains = ['B.test.', '*.a.test', 'b.test']\n"
+        );
+        let acme = CentralConfig::parse("central.toml", &text).unwrap().acme.unwrap();
+        let spec = &acme.certificates["api"];
+        assert_eq!(Vec::from_iter(&spec.request.domains), ["*.a.test", "b.test"]);
+        assert_eq!((&spec.validation, &spec.regions), (&ValidationMethod::Dns { alias: None }, &None));
+        assert_eq!(acme.contacts, ["mailto:a@b.test"]);
+    }
+
+    #[test]
+    fn every_mistake_has_its_place_and_fix() {
+        let text = format!(
+            "{NODE}directory = 'http://ca.test/dir'\ncontact = 'ops'\n\
+             [[acme.certificates]]\nname = 'a'\ndomains = ['https://a.test', '10.0.0.1', 'bü.test', 'a.*.test']\n\
+             [[acme.certificates]]\nname = 'b'\ndomains = ['*.a.test']\nchallenge = 'http-01'\nregions = []\n\
+             [[acme.certificates]]\nname = 'c'\n"
+        );
+        let error = CentralConfig::parse("central.toml", &text).unwrap_err();
+        for expected in [
+            "central.toml:9:13: acme.directory: must be the https URL",
+            "acme.accept_terms: is required",
+            "acme.contact: must be one e-mail address",
+            "without a scheme or port",
+            "IP addresses are not supported",
+            "Punycode",
+            "acme.certificates[0].domains[3]:",
+            "acme.certificates[1].challenge: must be \"dns-01\" for a wildcard",
+            "acme.certificates[1].regions: would give",
+            "acme.certificates[2].domains: must list 1 to 100",
+            "acme: needs `seal_keys`",
+        ] {
+            assert!(error.to_string().contains(expected), "{expected} is not in\n{error}");
+        }
+        assert_eq!(error.0.len(), 11, "{error}");
+    }
+}

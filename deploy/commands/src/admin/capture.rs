@@ -1,0 +1,170 @@
+//! `portolan requests capture`: starts, stops and reads captures of a tenant's raw upstream exchanges.
+
+use central_api::{CaptureResponse, CaptureRow, CapturesResponse, StartCaptureRequest};
+use wire::capture::{CapturedExchange, CapturedMessage, ExchangeSummary};
+
+use super::requests::{text, warn_of_gaps};
+use super::{print_json, with_admin};
+use crate::args::ReportArgs;
+use crate::args::requests::{CaptureCommand, StartCaptureArgs};
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::out::{self, Table, utc};
+
+const PATH: &str = "/v1/captures";
+
+pub fn run(command: &CaptureCommand) -> CliResult {
+    match command {
+        CaptureCommand::Start(options) => {
+            with_admin(&options.report.reach, |admin| async move { start(&admin, options).await })
+        }
+        CaptureCommand::Stop { id, delete, report } => with_admin(&report.reach, |admin| async move {
+            let response: CaptureResponse = match *delete {
+                true => admin.delete(&format!("{PATH}/{id}")).await?,
+                false => admin.post(&format!("{PATH}/{id}/stop"), &serde_json::json!({})).await?,
+            };
+            let done = if *delete { "deleted" } else { "stopped" };
+            if response.unresponsive.is_empty() {
+                return print(&response, report, || out::line(format_args!("{done} capture {id}")));
+            }
+            print(&response, report, || {})?;
+            let why = format!("capture {id} is {done} only at the nodes that responded");
+            Err(CliError::new(ExitReason::Unreachable, why).hint("try again; it also ends by its time limit"))
+        }),
+        CaptureCommand::List(report) => with_admin(&report.reach, |admin| async move {
+            let found: CapturesResponse = admin.get(PATH).await?;
+            warn_of_gaps(&found.unresponsive, &[]);
+            if report.json {
+                return print_json(&found);
+            }
+            print_captures(&found.captures);
+            Ok(())
+        }),
+        CaptureCommand::Show { id, request: None, report } => with_admin(&report.reach, |admin| async move {
+            let response: CaptureResponse = admin.get(&format!("{PATH}/{id}")).await?;
+            print(&response, report, || print_summaries(&response.summaries))
+        }),
+        CaptureCommand::Show { id, request: Some(request), report } => {
+            with_admin(&report.reach, |admin| async move {
+                let response: CaptureResponse = admin.get(&format!("{PATH}/{id}/requests/{request}")).await?;
+                print(&response, report, || response.exchanges.iter().for_each(print_exchange))?;
+                if response.exchanges.is_empty() {
+                    let why = format!("no exchange of {request} can be read from capture {id}");
+                    return Err(
+                        CliError::new(ExitReason::Refused, why).hint("an exchange appears once it has ended")
+                    );
+                }
+                Ok(())
+            })
+        }
+    }
+}
+
+async fn start(admin: &AdminClient, options: &StartCaptureArgs) -> CliResult {
+    let request = StartCaptureRequest {
+        tenant: options.tenant.clone(),
+        reason: options.reason.clone(),
+        key: options.key.clone(),
+        model: options.model.clone(),
+        duration_s: options.duration_s.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX)),
+        max_exchanges: options.max_exchanges,
+    };
+    let response: CaptureResponse = admin.post(PATH, &request).await?;
+    for node in &response.absent {
+        out::stderr_line(format_args!("warning: {node} does not record, because it keeps too many captures"));
+    }
+    let CaptureRow { spec, nodes } = &response.capture;
+    print(&response, &options.report, || {
+        out::line(&spec.id);
+        out::stderr_line(format_args!(
+            "Recording {} for {} s at {} nodes.",
+            spec.tenant,
+            spec.duration_s,
+            nodes.len()
+        ));
+    })
+}
+
+/// Prints the response's warnings, and then the response as JSON or by `as_text`.
+fn print(response: &CaptureResponse, report: &ReportArgs, as_text: impl FnOnce()) -> CliResult {
+    warn_of_gaps(&response.unresponsive, &response.withheld);
+    if report.json {
+        return print_json(response);
+    }
+    as_text();
+    Ok(())
+}
+
+fn print_captures(captures: &[CaptureRow]) {
+    if captures.is_empty() {
+        out::line("no captures; start one with `portolan requests capture start TENANT --reason TEXT`");
+        return;
+    }
+    let heading = ["id", "tenant", "state", "started", "by", "reason", "exchanges", "skipped", "deleted in"];
+    let mut table = Table::new(&heading).text_columns(6);
+    for CaptureRow { spec, nodes } in captures {
+        let progress = || nodes.iter().map(|node| node.progress);
+        table.row(vec![
+            spec.id.to_string(),
+            spec.tenant.to_string(),
+            if progress().any(|one| one.recording) { "recording" } else { "ended" }.to_owned(),
+            utc(spec.started.as_millis()),
+            spec.by.clone(),
+            spec.reason.clone(),
+            progress().map(|one| u64::from(one.exchanges)).sum::<u64>().to_string(),
+            progress().map(|one| one.skipped).sum::<u64>().to_string(),
+            text(
+                progress()
+                    .map(|one| one.expires_in_s.div_ceil(60))
+                    .max()
+                    .map(|minutes| format!("{minutes} min")),
+            ),
+        ]);
+    }
+    table.print(0);
+}
+
+fn print_summaries(summaries: &[ExchangeSummary]) {
+    if summaries.is_empty() {
+        out::line("no exchanges");
+        return;
+    }
+    let heading = ["started", "request", "node", "key", "model", "upstream", "status", "code", "duration"];
+    let mut table = Table::new(&heading).text_columns(8);
+    for summary in summaries {
+        table.row(vec![
+            utc(summary.at.as_millis()),
+            summary.request.clone(),
+            summary.node.to_string(),
+            summary.key.to_string(),
+            summary.model.to_string(),
+            summary.upstream.to_string(),
+            text(summary.status),
+            text(summary.code.as_ref()),
+            format!("{} ms", summary.duration_ms),
+        ]);
+    }
+    table.print(0);
+}
+
+fn print_exchange(exchange: &CapturedExchange) {
+    let CapturedExchange { summary, target, request, response } = exchange;
+    let ExchangeSummary { at, node, upstream, duration_ms, .. } = summary;
+    out::line(format_args!("* {}: {node} to {upstream}, {duration_ms} ms", utc(at.as_millis())));
+    summary.code.iter().for_each(|code| out::line(format_args!("* failed with {code}")));
+    print_message('>', target.clone(), request);
+    print_message('<', summary.status.map(|status| status.to_string()), response);
+}
+
+/// Prints the head with `direction` before each line, as curl does, and then the body.
+fn print_message(direction: char, first_line: Option<String>, message: &CapturedMessage) {
+    let headers = message.headers.iter().map(|(name, value)| format!("{name}: {value}"));
+    first_line.into_iter().chain(headers).for_each(|line| out::line(format_args!("{direction} {line}")));
+    if message.base64 {
+        out::line("* the body is shown in base64");
+    }
+    if message.truncated {
+        out::line(format_args!("* the body of {} bytes is not shown whole", message.bytes));
+    }
+    out::line(format_args!("\n{}\n", message.body.trim_end()));
+}

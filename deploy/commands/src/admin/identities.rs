@@ -1,0 +1,220 @@
+//! `portolan nodes pki delegate`, `portolan nodes join-tokens` and `portolan nodes`: the identities that central issues and revokes.
+
+use std::path::Path;
+
+use base::{Name, RegionName, Role, WallMs};
+use central_api::{
+    CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
+};
+use mesh::join::JoinToken;
+
+use super::{print_json, with_admin};
+use crate::args::identities::{CreateTokenArgs, DelegateArgs, NodesCommand, TokensCommand};
+use crate::client::AdminClient;
+use crate::confirm::confirm;
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::out::{self, Table, utc};
+
+/// Lifetime of a machine's token unless another is given, in seconds.
+const MACHINE_TOKEN_TTL_S: u64 = 3_600;
+
+/// The kind of a machine's token. The default admits one member within an hour.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct JoinTerms {
+    pub(crate) edge_only: bool,
+    /// Number of machines that may join; by default one.
+    pub(crate) uses: Option<u32>,
+    pub(crate) ttl_s: Option<u64>,
+}
+
+/// The command with which a machine joins a region.
+#[derive(serde::Serialize)]
+pub(crate) struct JoinLine {
+    pub(crate) region: RegionName,
+    pub(crate) token: String,
+    pub(crate) command: String,
+    pub(crate) expires: WallMs,
+}
+
+/// Creates a machine's token.
+pub(crate) async fn join_line(
+    admin: &AdminClient,
+    region: &RegionName,
+    terms: JoinTerms,
+) -> Result<JoinLine, CliError> {
+    let request = TokenRequest {
+        role: if terms.edge_only { Role::Edge } else { Role::Central },
+        region: region.clone(),
+        name: None,
+        ttl_s: terms.ttl_s.unwrap_or(MACHINE_TOKEN_TTL_S),
+        uses: terms.uses.or(Some(1)),
+        machine: true,
+    };
+    let CreatedToken { token, expires, .. } = admin.post("/v1/tokens", &request).await?;
+    Ok(JoinLine { region: request.region, command: format!("portolan serve --join {token}"), token, expires })
+}
+
+/// Hands central the CA in `dir`, with a validity for certificates in seconds. Returns false if central already had both.
+pub async fn delegate(admin: &AdminClient, dir: &Path, validity_s: Option<u64>) -> Result<bool, CliError> {
+    let authority = crate::pki::node_authority(dir)?;
+    let request = IssuerRequest { authorities: authority.certificate, key: authority.key, validity_s };
+    Ok(admin.post::<IssuerResponse>("/v1/issuer", &request).await?.changed)
+}
+
+pub(crate) fn run_delegate(options: &DelegateArgs) -> CliResult {
+    with_admin(&options.report.reach, |admin| async move {
+        let changed = match options.withdraw {
+            true => admin.delete::<IssuerResponse>("/v1/issuer").await?.changed,
+            false => delegate(&admin, &options.dir, options.validity).await?,
+        };
+        if options.report.json {
+            return print_json(&serde_json::json!({ "changed": changed, "signs": !options.withdraw }));
+        }
+        let state = match options.withdraw {
+            true => "central signs no certificates",
+            false => {
+                "central signs node certificates: nodes renew theirs, and `portolan nodes join-tokens create` works"
+            }
+        };
+        out::line(format_args!("{}{state}", if changed { "" } else { "no changes; " }));
+        Ok(())
+    })
+}
+
+pub fn tokens(command: &TokensCommand) -> CliResult {
+    match command {
+        TokensCommand::Create(options) => {
+            with_admin(&options.report.reach, |admin| async move { create_token(&admin, options).await })
+        }
+        TokensCommand::List(report) => with_admin(&report.reach, |admin| async move {
+            show_tokens(&admin.get::<Vec<TokenRow>>("/v1/tokens").await?, report.json)
+        }),
+        TokensCommand::Revoke { id, report } => {
+            let path = format!("/v1/tokens/{}", token_id(id)?);
+            with_admin(&report.reach, |admin| async move {
+                let row: TokenRow = admin.delete(&path).await?;
+                if report.json { print_json(&row) } else { show_tokens(&[row], false) }
+            })
+        }
+    }
+}
+
+/// Accepts an id or a whole token, so that a leaked token can be revoked without a search.
+fn token_id(text: &str) -> Result<String, CliError> {
+    match text.parse::<JoinToken>() {
+        Ok(token) => Ok(mesh::join::token_id(&mesh::join::hash(token.secret()))),
+        Err(_) if text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            Ok(text.to_ascii_lowercase())
+        }
+        Err(_) => {
+            Err(CliError::new(ExitReason::Usage, "the argument is neither a token ID nor a whole token")
+                .hint("`portolan nodes join-tokens list` shows the IDs"))
+        }
+    }
+}
+
+async fn create_token(admin: &AdminClient, options: &CreateTokenArgs) -> CliResult {
+    let region = options.region.clone();
+    let name = options.name.clone();
+    let request = TokenRequest {
+        role: options.role,
+        region,
+        name,
+        ttl_s: options.ttl,
+        uses: options.uses,
+        machine: false,
+    };
+    let created: CreatedToken = admin.post("/v1/tokens", &request).await?;
+    if options.report.json {
+        return print_json(&created);
+    }
+    out::line(&created.token);
+    out::stderr_line(format_args!(
+        "Token {} expires at {}. It is not shown again.",
+        created.id,
+        utc(created.expires.as_millis())
+    ));
+    Ok(())
+}
+
+fn show_tokens(tokens: &[TokenRow], as_json: bool) -> CliResult {
+    if as_json {
+        return print_json(&tokens);
+    }
+    let mut table = Table::new(&["id", "state", "role", "region", "name", "used", "expires", "by"]);
+    for token in tokens {
+        table.row(vec![
+            token.id.clone(),
+            token.state.clone(),
+            format!("{}{}", token.role, if token.machine { " machine" } else { "" }),
+            token.region.to_string(),
+            token.name.as_ref().map_or_else(|| "any".to_owned(), Name::to_string),
+            token.uses.map_or_else(|| token.used.to_string(), |uses| format!("{} of {uses}", token.used)),
+            utc(token.expires.as_millis()),
+            token.by.clone(),
+        ]);
+    }
+    out::raw(&table.text(0));
+    Ok(())
+}
+
+pub fn nodes(command: &NodesCommand) -> CliResult {
+    match command {
+        NodesCommand::List(report) => with_admin(&report.reach, |admin| async move {
+            show_nodes(&admin.get::<Vec<NodeRow>>("/v1/nodes").await?, report.json)
+        }),
+        NodesCommand::Revoke { name, role, yes, report } => {
+            confirm(
+                &format!(
+                    "Revoke all certificates of {name}, and the credentials that were created with them?"
+                ),
+                *yes,
+            )?;
+            with_admin(&report.reach, |admin| async move {
+                let row: NodeRow = admin
+                    .post(&format!("/v1/nodes/{name}/revoke"), &RevokeNodeRequest { role: *role })
+                    .await?;
+                if !row.ended.is_empty() {
+                    out::stderr_line(format_args!("These end with it: {}.", row.ended.join(", ")));
+                }
+                if row.role == Role::Edge {
+                    out::stderr_line(format_args!(
+                        "Credit that {name} holds stays leased until `portolan budgets leases lost {name}`. Replace the provider keys of its region, and revoke the token it joined with."
+                    ));
+                }
+                if report.json { print_json(&row) } else { show_nodes(&[row], false) }
+            })
+        }
+        NodesCommand::Replace(options) => super::removal::replace(options),
+        NodesCommand::Delete { name, yes, report } => {
+            confirm(
+                &format!(
+                    "Remove {name}, revoke its certificate and free its name? An edge of `serve` takes its whole machine with it."
+                ),
+                *yes,
+            )?;
+            with_admin(&report.reach, |admin| async move {
+                let row: NodeRow = admin.delete(&format!("/v1/nodes/{name}")).await?;
+                if report.json { print_json(&row) } else { show_nodes(&[row], false) }
+            })
+        }
+    }
+}
+
+fn show_nodes(nodes: &[NodeRow], as_json: bool) -> CliResult {
+    if as_json {
+        return print_json(&nodes);
+    }
+    let mut table = Table::new(&["node", "role", "region", "state", "token"]);
+    for node in nodes {
+        table.row(vec![
+            node.name.to_string(),
+            node.role.to_string(),
+            node.region.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string),
+            node.state.clone(),
+            node.token.clone().unwrap_or_else(|| "-".to_owned()),
+        ]);
+    }
+    out::raw(&table.text(0));
+    Ok(())
+}

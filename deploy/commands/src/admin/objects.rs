@@ -1,0 +1,221 @@
+//! `list`, `show`, `create`, `edit` and `delete` for every kind of object.
+
+mod fields;
+mod lists;
+pub mod providers;
+mod servers;
+mod tenants;
+pub mod write;
+
+use std::time::Duration;
+
+use central_api::{ChangeResponse, ObjectsResponse, PropagationResponse};
+use runtime::Host;
+use serde_json::Value;
+use wire::catalog::{ObjectId, ObjectKind};
+
+use super::usage::QueryString;
+use super::{budgets, edit, print_json, with_admin};
+use crate::args::EditArgs;
+use crate::args::objects::{Noun, ObjectArgs, ObjectVerb};
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::out::{self, Table};
+
+/// The longest wait for edges to apply a change.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub fn run(ObjectArgs { noun, verb }: &ObjectArgs) -> CliResult {
+    let report = match verb {
+        ObjectVerb::List(report) | ObjectVerb::Show(_, report) => report,
+        ObjectVerb::Write(options) => &options.edit.report,
+        ObjectVerb::Delete(_, _, options) => &options.report,
+    };
+    with_admin(&report.reach, |admin| async move {
+        match verb {
+            ObjectVerb::List(_) => list(&admin, noun, report.json).await,
+            ObjectVerb::Show(name, _) => show(&admin, noun, name, report.json).await,
+            ObjectVerb::Write(options) => Box::pin(write::run(&admin, noun, options)).await,
+            ObjectVerb::Delete(given, ask, options) => {
+                let mut names = Vec::new();
+                for name in given {
+                    names.push(existing_name(&admin, noun, name).await?);
+                }
+                let request = edit::request(noun.kind.as_str(), names, Vec::new(), options);
+                let deleted = edit::confirmed_deletion(&admin, request, ask.yes).await;
+                if noun.kind == ObjectKind::Region {
+                    out::stderr_line(
+                        "note: this command deletes only a region's position; `portolan regions remove` removes its machines",
+                    );
+                }
+                finish(&admin, &deleted?, options).await
+            }
+        }
+    })
+}
+
+async fn list(admin: &AdminClient, noun: &Noun, as_json: bool) -> CliResult {
+    let mut objects = all(admin, noun.kind, "").await?;
+    objects.retain(|object| noun.kind != ObjectKind::Model || is_mcp(object) == noun.is_mcp());
+    if as_json {
+        return print_json(&objects);
+    }
+    if objects.is_empty() {
+        out::line(format_args!("none yet; add one with `{} NAME`", noun.command("create")));
+        return Ok(());
+    }
+    let mut table = Table::new(noun.columns);
+    for object in &objects {
+        table.row(noun.columns.iter().map(|path| cell(object, path)).collect());
+    }
+    table.print(0);
+    if noun.kind == ObjectKind::Model && objects.iter().any(|object| cell(object, "name").ends_with('*')) {
+        out::stderr_line("hint: `portolan models available PRESET` lists the models and prices behind a *");
+    }
+    Ok(())
+}
+
+async fn show(admin: &AdminClient, noun: &Noun, given: &str, as_json: bool) -> CliResult {
+    let name = existing_name(admin, noun, given).await?;
+    let object = fetch(admin, noun.kind, &name).await?;
+    if as_json {
+        return print_json(&object);
+    }
+    out::document(&serde_saphyr::to_string(&object).map_err(CliError::local)?);
+    if let ObjectId::Budget(name) = parse_id(noun.kind, &name)? {
+        out::line("");
+        budgets::list(admin, Some(&name), false).await?;
+    }
+    Ok(())
+}
+
+/// The values at a dotted path, on one line. A nested object stands for its name.
+pub fn cell(value: &Value, path: &str) -> String {
+    let (step, rest) = path.split_once('.').unwrap_or((path, ""));
+    let joined = |parts: Vec<String>| parts.join(", ");
+    match value {
+        Value::Array(items) => joined(items.iter().map(|item| cell(item, path)).collect()),
+        _any if !path.is_empty() => value.get(step).map(|inner| cell(inner, rest)).unwrap_or_default(),
+        Value::Object(fields) => match fields.get("name").or_else(|| fields.get("model")) {
+            Some(name) => cell(name, ""),
+            None => {
+                joined(fields.iter().map(|(name, inner)| format!("{name}={}", cell(inner, ""))).collect())
+            }
+        },
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        Value::Bool(_) | Value::Number(_) => value.to_string(),
+    }
+}
+
+fn is_mcp(model: &Value) -> bool {
+    cell(model, "dialect") == "mcp"
+}
+
+/// The objects of a kind whose names begin with `prefix`.
+pub async fn all(admin: &AdminClient, kind: ObjectKind, prefix: &str) -> Result<Vec<Value>, CliError> {
+    let mut objects = Vec::new();
+    let mut cursor = None::<String>;
+    loop {
+        let mut query = QueryString::default();
+        query.put("limit", "1000");
+        if !prefix.is_empty() {
+            query.put("prefix", prefix);
+        }
+        cursor.iter().for_each(|cursor| query.put("cursor", cursor));
+        let page: ObjectsResponse =
+            admin.get(&query.path(&format!("/v1/catalog/{}s", kind.as_str()))).await?;
+        objects.extend(page.items);
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(objects);
+        }
+    }
+}
+
+pub async fn fetch(admin: &AdminClient, kind: ObjectKind, name: &str) -> Result<Value, CliError> {
+    parse_id(kind, name)?;
+    admin.get(&format!("/v1/catalog/{}s/{name}", kind.as_str())).await
+}
+
+fn parse_id(kind: ObjectKind, name: &str) -> Result<ObjectId, CliError> {
+    kind.id(name).map_err(|why| usage_error(format!("the name of the {} {why}", kind.as_str())))
+}
+
+fn usage_error(message: impl std::fmt::Display) -> CliError {
+    CliError::new(ExitReason::Usage, message)
+}
+
+async fn existing_name(admin: &AdminClient, noun: &Noun, given: &str) -> Result<String, CliError> {
+    if noun.kind != ObjectKind::Model {
+        return resolve_name(admin, noun.kind, given).await;
+    }
+    let model = fetch(admin, noun.kind, given).await.map_err(|failure| {
+        if noun.is_mcp() || !failure.has_reason(ExitReason::Refused) {
+            return failure;
+        }
+        failure.hint("a model behind a * gets settings of its own with `portolan models create NAME --provider PROVIDER`")
+    })?;
+    if noun.is_mcp() && !is_mcp(&model) {
+        return Err(CliError::new(ExitReason::Refused, format!("{given} is a model, not an MCP server"))
+            .hint("use `portolan models`"));
+    }
+    Ok(given.to_owned())
+}
+
+/// The name that `given` stands for. A text that cannot be the name of a tenant or key is taken for its display name.
+pub(crate) async fn resolve_name(
+    admin: &AdminClient,
+    kind: ObjectKind,
+    given: &str,
+) -> Result<String, CliError> {
+    if given.is_empty() || kind.id(given).is_ok() || !matches!(kind, ObjectKind::Tenant | ObjectKind::Key) {
+        return parse_id(kind, given).map(|_valid| given.to_owned());
+    }
+    let objects = all(admin, kind, "").await?;
+    let mut found = objects.iter().filter(|object| cell(object, "display_name") == given);
+    let count = match (found.next(), found.next()) {
+        (Some(only), None) => return Ok(cell(only, "name")),
+        (Some(_), Some(_)) => "more than one",
+        (None, _) => "no",
+    };
+    let kind = kind.as_str();
+    let shown = settings::redact(given);
+    Err(CliError::new(ExitReason::Refused, format!("{count} {kind} has the display name {shown:?}"))
+        .hint(format!("give a name from `portolan {kind}s list`")))
+}
+
+/// Waits for a change to take effect, and prints it.
+async fn finish(admin: &AdminClient, done: &ChangeResponse, options: &EditArgs) -> CliResult {
+    if done.changed {
+        await_edges(admin).await;
+    }
+    if options.report.json {
+        return print_json(done);
+    }
+    if options.dry_run {
+        edit::print_plan(&done.text);
+        out::stderr_line("dry run: nothing was changed");
+    } else {
+        edit::print_steps(&done.text);
+    }
+    Ok(())
+}
+
+/// Waits briefly until the connected edges have the latest change, so that the next request of a script sees it.
+pub async fn await_edges(admin: &AdminClient) {
+    let host = Host::real();
+    let waiting = async {
+        let is_behind =
+            |state: PropagationResponse| state.edges.iter().any(|edge| edge.applied == Some(false));
+        while admin.get("/v1/propagation").await.is_ok_and(is_behind) {
+            host.sleep(POLL_INTERVAL).await;
+        }
+    };
+    if host.timeout(PROPAGATION_TIMEOUT, Box::pin(waiting)).await.is_err() {
+        out::stderr_line(
+            "warning: the change is saved, but not every edge has it yet; see `portolan status`",
+        );
+    }
+}

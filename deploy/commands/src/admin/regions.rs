@@ -1,0 +1,251 @@
+//! `portolan regions`: their state, the traffic plan, and orders that move traffic.
+
+mod add;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use central_api::{
+    AttentionItem, AttentionKind, AttentionSeverity, LatchRow, RegionsResponse, SiteLatchRequest,
+    SiteOrderRequest, SiteReturnRequest, TrafficPlanResponse,
+};
+use serde::Serialize;
+use wire::regions::SiteName;
+
+use super::{placement, print_json, problems, with_admin};
+use crate::args::ReportArgs;
+use crate::args::regions::{EvacuateArgs, RegionsCommand};
+use crate::failure::CliResult;
+use crate::out::utc;
+use crate::out::{self, Table};
+
+pub fn run(command: RegionsCommand) -> CliResult {
+    let evacuate = |verb, EvacuateArgs { region, seconds, force, report }| {
+        send_order(&region, verb, &SiteOrderRequest { for_s: Some(seconds), force }, &report)
+    };
+    match command {
+        RegionsCommand::List(report) => list(&report),
+        RegionsCommand::Plan(report) => plan(&report),
+        RegionsCommand::Add(options) => add::run(&options),
+        RegionsCommand::Drain(options) => evacuate("drain", options),
+        RegionsCommand::Evacuate(options) => evacuate("shift", options),
+        RegionsCommand::Remove(options) => super::removal::remove_region(&options),
+        RegionsCommand::Cordon { region, model, replica, report } => {
+            send_order(&region, "latch", &SiteLatchRequest { model, replica }, &report)
+        }
+        RegionsCommand::Resume { region, model, report } => {
+            return_to_service(&region, &SiteReturnRequest { model }, &report)
+        }
+    }
+}
+
+fn list(report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        let mut regions: RegionsResponse = admin.get("/v1/regions").await?;
+        if report.json {
+            return print_json(&regions);
+        }
+        let mut open = problems::fetch(&admin, false).await.map(|list| list.problems).unwrap_or_default();
+        open.retain(|item| item.severity != AttentionSeverity::Notice && item.tenant.is_none());
+        for (site, row) in regions.sites.iter_mut().filter(|(_site, row)| row.state == "up") {
+            if let Some(state) = open.iter().find_map(|item| impaired_state(site, item)) {
+                state.clone_into(&mut row.state);
+            }
+        }
+        show(&regions, &[sites_table(&regions), load_table(&regions), headroom_table(&regions)], false)?;
+        if let Ok(now) = admin.get("/v1/placement").await
+            && let Some(models) = placement::status::describe_models(&now, placement::status::MAX_ROWS)
+        {
+            out::raw(&format!("\n{models}"));
+        }
+        for item in &open {
+            out::line("");
+            problems::print(item);
+        }
+        Ok(())
+    })
+}
+
+/// The state that a problem gives to a site which is in service.
+fn impaired_state(site: &SiteName, item: &AttentionItem) -> Option<&'static str> {
+    let (name, state) = match (site, item.kind) {
+        (SiteName::Provider(name), AttentionKind::ProviderFailing) => (name.as_str(), "failing"),
+        (SiteName::Provider(name), AttentionKind::KeySuspended) => (name.as_str(), "degraded"),
+        (SiteName::Region(name), AttentionKind::RegionDown) => (name.as_str(), "down"),
+        (SiteName::Region(name), AttentionKind::Replica | AttentionKind::Bucket) => {
+            (name.as_str(), "degraded")
+        }
+        _unrelated => return None,
+    };
+    (item.subject == name).then_some(state)
+}
+
+fn plan(report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        let plan: TrafficPlanResponse = admin.get("/v1/regions/plan").await?;
+        if report.json {
+            return print_json(&plan);
+        }
+        let shares = |weights: &BTreeMap<SiteName, u16>| {
+            join_or_dash(
+                weights.iter().map(|(site, weight)| format!("{site} {}%", f64::from(*weight) / 10.0)),
+            )
+        };
+        let mut table = Table::new(&["MODEL", "RESIDENCY", "FROM", "TO", "BACKUPS"]);
+        for row in &plan.rows {
+            let backups: Vec<_> = row
+                .backups
+                .iter()
+                .filter(|(lost, _)| row.weights.contains_key(*lost))
+                .map(|(lost, backup)| format!("without {lost}: {}", shares(backup)))
+                .collect();
+            table.row(vec![
+                row.model.to_string(),
+                row.residency.to_string(),
+                row.from.to_string(),
+                shares(&row.weights),
+                backups.join("; "),
+            ]);
+        }
+        if table.is_empty() {
+            out::line(
+                "no traffic plan yet: models with replicas are planned within ten seconds of their first few requests",
+            );
+        } else {
+            out::line(format!(
+                "{}\ncomputed {} s ago; edges deviate from the plan when load or health requires it",
+                table.text(0),
+                plan.age_s
+            ));
+        }
+        Ok(())
+    })
+}
+
+fn send_order(site: &SiteName, verb: &str, body: &(impl Serialize + Sync), report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        let regions = admin.post(&format!("/v1/regions/{site}/{verb}"), body).await?;
+        show(&regions, &[sites_table(&regions)], report.json)
+    })
+}
+
+fn return_to_service(site: &SiteName, request: &SiteReturnRequest, report: &ReportArgs) -> CliResult {
+    send_order(site, "return", request, report)?;
+    if let Some(model) = request.model.as_ref().filter(|_| !report.json) {
+        out::line(format!(
+            "released {model} at {site}; traffic returns gradually, and it is cordoned again if the cause persists"
+        ));
+    }
+    Ok(())
+}
+
+fn show(regions: &RegionsResponse, tables: &[Table], as_json: bool) -> CliResult {
+    if as_json {
+        return print_json(regions);
+    }
+    out::raw(
+        &tables
+            .iter()
+            .filter(|table| !table.is_empty())
+            .map(|table| table.text(0))
+            .collect::<Vec<_>>()
+            .join("\n"),
+    );
+    for (site, outage) in
+        regions.sites.iter().flat_map(|(site, row)| row.outages.iter().map(move |outage| (site, outage)))
+    {
+        out::line(format!(
+            "ejected: replica {} of {} at {site}: {}",
+            outage.replica,
+            outage.model,
+            outage.reason.as_deref().unwrap_or("has been failing for a long time")
+        ));
+    }
+    for (site, row) in &regions.sites {
+        for found in row.discovered.iter().filter(|found| !found.addresses.is_empty()) {
+            out::line(format!(
+                "from DNS: replica {} of {} at {site}: {}",
+                found.replica,
+                found.model,
+                found.addresses.join(", ")
+            ));
+        }
+        row.problems.iter().for_each(|problem| out::line(format!("problem at {site}: {problem}")));
+    }
+    for LatchRow { latch, cause, since } in &regions.latches {
+        out::line(format!(
+            "cordoned: {latch} ({cause}, {}), until `portolan regions resume {} --model {}`",
+            utc(since.as_millis()),
+            latch.site,
+            latch.model
+        ));
+    }
+    Ok(())
+}
+
+fn sites_table(regions: &RegionsResponse) -> Table {
+    let mut table =
+        Table::new(&["REGION", "STATE", "ORDER ENDS", "EDGES", "UNREACHABLE FROM", "ROUND TRIPS"]);
+    for (site, row) in &regions.sites {
+        let ends = row.order_ends_s.map(|s| format!("in {}:{:02}:{:02}", s / 3_600, s / 60 % 60, s % 60));
+        let rtts = row.rtts_us.iter().map(|(to, us)| format!("{to} {} ms", us.div_ceil(1_000)));
+        table.row(vec![
+            site.to_string(),
+            row.state.clone(),
+            join_or_dash(ends),
+            join_or_dash(&row.edges),
+            join_or_dash(&row.silent_at),
+            join_or_dash(rtts),
+        ]);
+    }
+    table
+}
+
+fn load_table(regions: &RegionsResponse) -> Table {
+    let mut table =
+        Table::new(&["MODEL", "REGION", "READY", "CALLS", "WAIT MS", "MEMORY %", "CAPACITY", "SUSPECTED BY"]);
+    for (model, (region, row)) in
+        regions.models.iter().flat_map(|(model, pool)| pool.regions.iter().map(move |one| (model, one)))
+    {
+        let doubts = row.doubts.iter().map(|(edge, status)| format!("{edge} ({})", status.as_str()));
+        table.row(vec![
+            model.to_string(),
+            region.to_string(),
+            format!("{}/{}", join_or_dash(row.ready), row.replicas),
+            join_or_dash(row.calls),
+            join_or_dash(row.wait_ms),
+            join_or_dash(row.memory_percent),
+            join_or_dash(row.capacity),
+            join_or_dash(doubts),
+        ]);
+    }
+    table
+}
+
+fn headroom_table(regions: &RegionsResponse) -> Table {
+    let mut table = Table::new(&["MODEL", "DEMAND (TOKENS/S)", "HEADROOM", "N-1 HEADROOM", "WORST LOSS"]);
+    let spare = |spare: Option<i64>| {
+        join_or_dash(
+            spare.map(|spare| if spare < 0 { format!("{spare} DEFICIT") } else { spare.to_string() }),
+        )
+    };
+    for (model, row) in regions.models.iter().filter(|(_, row)| row.demand.is_some()) {
+        table.row(vec![
+            model.to_string(),
+            join_or_dash(row.demand),
+            spare(row.headroom),
+            spare(row.headroom_after_loss),
+            join_or_dash(&row.worst_loss),
+        ]);
+    }
+    table
+}
+
+/// Joins items into one cell; a dash if there are none.
+pub(crate) fn join_or_dash(items: impl IntoIterator<Item = impl Display>) -> String {
+    items
+        .into_iter()
+        .map(|item| item.to_string())
+        .reduce(|all, one| format!("{all}, {one}"))
+        .unwrap_or_else(|| "-".to_owned())
+}

@@ -1,0 +1,67 @@
+//! `portolan usage reprice`: shows what a period would have cost at a model's present price, and then corrects it.
+
+use std::time::Duration;
+
+use base::Unit;
+use central_api::{RepriceRequest, RepriceResponse};
+
+use super::status::amount;
+use super::usage::signed_dollars;
+use super::with_admin;
+use crate::args::RepriceArgs;
+use crate::bills::as_rfc3339;
+use crate::confirm::{confirm, will_ask};
+use crate::failure::CliResult;
+use crate::out;
+
+const PATH: &str = "/v1/usage/reprice";
+/// Central reads every receipt of the period.
+const TIMEOUT: Duration = Duration::from_secs(1_800);
+
+pub fn run(options: &RepriceArgs) -> CliResult {
+    let request = RepriceRequest {
+        model: options.model.clone(),
+        period: options.period.clone(),
+        since: options.since.as_deref().map(as_rfc3339),
+        until: options.until.as_deref().map(as_rfc3339),
+        time_zone: options.time_zone.clone(),
+        reason: options.reason.clone().unwrap_or_default(),
+        dry_run: options.dry_run,
+    };
+    with_admin(&options.report.reach, |admin| async move {
+        let admin = admin.with_timeout(TIMEOUT);
+        if !request.dry_run && will_ask(options.confirm.yes) {
+            let preview: RepriceResponse =
+                admin.post(PATH, &RepriceRequest { dry_run: true, ..request.clone() }).await?;
+            if preview.requests > 0 {
+                describe(&preview).iter().for_each(out::stderr_line);
+                confirm("Correct the budgets and reports?", false)?;
+            }
+        }
+        let response: RepriceResponse = admin.post(PATH, &request).await?;
+        if options.report.json {
+            return super::print_json(&response);
+        }
+        describe(&response).iter().for_each(out::line);
+        out::line(
+            response
+                .decision
+                .map_or_else(|| "nothing was changed".to_owned(), |id| format!("repriced (decision {id})")),
+        );
+        Ok(())
+    })
+}
+
+fn describe(response: &RepriceResponse) -> Vec<String> {
+    let before = amount(Unit::NanoUsd, response.cost_before.0.into());
+    let difference = signed_dollars(response.difference);
+    let mut lines =
+        vec![format!("requests whose cost changes: {}; {before} changes by {difference}", response.requests)];
+    lines.extend(
+        response.tenants.iter().map(|(tenant, change)| format!("  {tenant}: {}", signed_dollars(*change))),
+    );
+    if response.uncharged > 0 {
+        lines.push(format!("requests that were free, and so change no budget: {}", response.uncharged));
+    }
+    lines
+}

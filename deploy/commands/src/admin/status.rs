@@ -1,0 +1,380 @@
+//! `portolan status`: problems, nodes and links, epochs, models, budgets.
+
+mod certificates;
+mod registered;
+mod summary;
+mod verification;
+
+use std::collections::BTreeMap;
+
+use base::{Name, Unit, WindowId};
+use central_api::{
+    AttentionItem, BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, RegionsResponse, SiteRow,
+    StatusResponse,
+};
+use serde::Serialize;
+use wire::regions::SiteName;
+
+use super::problems;
+use crate::client::AdminClient;
+use crate::failure::CliResult;
+use crate::out::{self, Table, utc};
+use summary::OmittedRows;
+
+/// The output of `status --json`.
+#[derive(Serialize)]
+struct StatusReport<'a> {
+    #[serde(flatten)]
+    status: &'a StatusResponse,
+    drains: Vec<Drain<'a>>,
+    /// The past week's problems, with `--history`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    closed: Option<&'a [AttentionItem]>,
+}
+
+/// A site that an operator has taken out of service.
+#[derive(Serialize)]
+struct Drain<'a> {
+    site: &'a SiteName,
+    ends_in_s: u64,
+}
+
+pub async fn show(admin: &AdminClient, as_json: bool, all: bool, history: bool) -> CliResult {
+    let mut status: StatusResponse = admin.get("/v1/status").await?;
+    let sites = admin.get::<RegionsResponse>("/v1/regions").await.map(|all| all.sites).unwrap_or_default();
+    let list = problems::fetch(admin, history).await?;
+    status.problems.clone_from(&list.problems);
+    let closed = history.then_some(list.closed.as_slice());
+    if as_json {
+        return super::print_json(&StatusReport { status: &status, drains: drains(&sites), closed });
+    }
+    problems::print_open(&list);
+    if closed.is_some_and(<[AttentionItem]>::is_empty) {
+        out::line("no problem closed in the past week");
+    }
+    list.closed.iter().for_each(problems::print);
+    out::line("");
+    print_state(status, &sites, all);
+    Ok(())
+}
+
+fn print_state(mut status: StatusResponse, sites: &BTreeMap<SiteName, SiteRow>, all: bool) {
+    let leader = status.leader.as_ref().map_or("none", Name::as_str);
+    // The nodes inside one healthy, upgraded `portolan serve` need no attention.
+    let is_brief = !all
+        && status.members.len() == 1
+        && status.level == base::level::NEWEST_LEVEL
+        && matches!(status.edges.as_slice(), [edge] if is_serving_alone(edge));
+    if is_brief {
+        out::line(format_args!("the gateway is serving version {} of its configuration", status.epoch));
+    } else {
+        out::line(format_args!(
+            "mesh {}: epoch {}, leader {leader}, term {}, level {} (reported by {})",
+            status.mesh, status.epoch, status.term, status.level, status.node
+        ));
+    }
+    if !status.awaited_edges.is_empty() {
+        let names: Vec<&str> = status.awaited_edges.iter().map(Name::as_str).collect();
+        out::line(format_args!(
+            "era {}: strict budgets grant no credit until these edges attach or are declared lost (`portolan budgets leases lost`): {}",
+            status.era,
+            names.join(", ")
+        ));
+    }
+    for Drain { site, ends_in_s } in drains(sites) {
+        let minutes = ends_in_s.div_ceil(60);
+        out::line(format_args!(
+            "{site} is drained for {minutes} min more, or until `portolan regions resume {site}`"
+        ));
+    }
+    let summary = if all { OmittedRows::default() } else { OmittedRows::shorten(&mut status) };
+    if !is_brief {
+        section("central", &members_table(&status.members, status.leader.as_ref()));
+        section("edges", &edges_table(&status.edges, sites));
+    }
+    section(
+        "missing tokenizers (byte counts are used as upper bounds for their models)",
+        &tokenizers_table(&status.edges),
+    );
+    if !is_brief && !summary.omits_links {
+        section("links", &links_table(&status));
+    }
+    section("listener certificates", &certificates::table(&status.certificates));
+    section("models", &models_table(&status.models));
+    section("registered replicas", &registered::table(&status.registered_replicas));
+    section("verification", &verification::table(&status.verifications));
+    section("status feeds", &verification::feeds_table(&status.status_feeds));
+    let omitted: &[&str] = if is_brief { &super::budgets::LEASE_COLUMNS } else { &[] };
+    section("budgets", &budgets_table(&status.budgets).without(omitted));
+    section("provider keys", &keys_table(&status.keys, &status.problems));
+    section("provider keys, per model", &key_models_table(&status.keys));
+    out::raw(&summary.text());
+}
+
+fn drains(sites: &BTreeMap<SiteName, SiteRow>) -> Vec<Drain<'_>> {
+    let drained = sites.iter().filter(|(_site, row)| matches!(row.state.as_str(), "draining" | "out"));
+    drained.filter_map(|(site, row)| Some(Drain { site, ends_in_s: row.order_ends_s? })).collect()
+}
+
+fn is_serving_alone(edge: &EdgeRow) -> bool {
+    let is_of_serve =
+        crate::gateway::directory::node_name(base::Role::Edge).is_ok_and(|name| name == edge.name);
+    is_of_serve && edge.attached_to.is_some() && !edge.left && !edge.draining
+}
+
+fn section(name: &str, table: &Table) {
+    if !table.is_empty() {
+        out::line("");
+        out::styled_line(out::style::HEADING, name);
+        table.print(2);
+    }
+}
+
+pub(crate) fn members_table(members: &[MemberRow], leader: Option<&Name>) -> Table {
+    let heading = ["id", "node", "region", "address", "role", "reachable", "epoch", "applied", "edges"];
+    let mut table = Table::new(&heading);
+    for member in members {
+        let role = match (Some(&member.name) == leader, member.voter) {
+            (true, _voter) => "leader",
+            (false, true) => "voter",
+            (false, false) => "learner",
+        };
+        table.row(vec![
+            member.id.to_string(),
+            member.name.to_string(),
+            member.region.to_string(),
+            member.mesh.to_string(),
+            role.to_owned(),
+            yes_no(member.reachable),
+            or_dash(member.epoch),
+            or_dash(member.applied),
+            or_dash(member.sessions),
+        ]);
+    }
+    table
+}
+
+fn edges_table(edges: &[EdgeRow], sites: &BTreeMap<SiteName, SiteRow>) -> Table {
+    let heading = ["node", "region", "address", "state", "attached to", "epoch", "requests", "build"];
+    let mut table = Table::new(&heading);
+    for edge in edges {
+        // An edge serves and reports without a session, as when central has no majority.
+        let is_reporting = sites.values().any(|row| row.edges.contains(&edge.name));
+        let state = match (edge.left, &edge.attached_to, edge.draining) {
+            (true, _attached, _draining) => "left",
+            (false, None, _draining) if edge.expired => "expired",
+            (false, None, _draining) if is_reporting => "running",
+            (false, None, _draining) => "unavailable",
+            (false, Some(_central), true) => "draining",
+            (false, Some(_central), false) => "serving",
+        };
+        table.row(vec![
+            edge.name.to_string(),
+            edge.region.to_string(),
+            edge.mesh.to_string(),
+            state.to_owned(),
+            or_dash(edge.attached_to.as_ref()),
+            or_dash(edge.epoch),
+            or_dash(edge.in_flight),
+            edge.build.clone(),
+        ]);
+    }
+    table
+}
+
+fn tokenizers_table(edges: &[EdgeRow]) -> Table {
+    let mut table = Table::new(&["tokenizer", "edge", "error", "hint"]);
+    let missing = edges.iter().flat_map(|edge| edge.missing_tokenizers.iter().map(move |of| (edge, of)));
+    for (edge, of) in missing {
+        table.row(vec![of.name.clone(), edge.name.to_string(), of.why.clone(), of.mend.clone()]);
+    }
+    table
+}
+
+/// Round-trip times, with one row per measuring node and one column per peer.
+fn links_table(status: &StatusResponse) -> Table {
+    let members = status.members.iter().map(|member| (&member.name, &member.links));
+    let edges = status.edges.iter().map(|edge| (&edge.name, &edge.links));
+    let all: Vec<(&Name, &Vec<LinkRow>)> = members.chain(edges).collect();
+    let mut to: Vec<&Name> =
+        all.iter().flat_map(|(_from, links)| links.iter().map(|link| &link.to)).collect();
+    to.sort_unstable();
+    to.dedup();
+    let heading: Vec<&str> = ["from"].into_iter().chain(to.iter().map(|name| name.as_str())).collect();
+    let mut table = Table::new(&heading);
+    for (from, links) in all.into_iter().filter(|(_from, links)| !links.is_empty()) {
+        let rtt = |name: &Name| {
+            let link = links.iter().find(|link| link.to == *name);
+            link.map_or_else(String::new, |link| format!("{:.1} ms", f64::from(link.rtt_us) / 1_000.0))
+        };
+        let row = [from.to_string()].into_iter().chain(to.iter().map(|name| rtt(name)));
+        table.row(row.collect());
+    }
+    table
+}
+
+fn models_table(models: &[ModelRow]) -> Table {
+    let mut table = Table::new(&["model", "replicas", "provider", "context", "priced"]);
+    for model in models {
+        let replicas = model.replicas.iter().map(|(region, count)| format!("{region} {count}"));
+        let replicas =
+            replicas.chain((model.placed && model.replicas.is_empty()).then(|| "0 (placed)".to_owned()));
+        table.row(vec![
+            model.name.to_string(),
+            replicas.collect::<Vec<_>>().join(", "),
+            or_dash(model.provider.as_ref()),
+            or_dash(model.context.map(|tokens| tokens.0)),
+            yes_no(model.priced),
+        ]);
+    }
+    table
+}
+
+/// One row per key and central node: each node knows a key's state only from its own calls.
+fn keys_table(keys: &[KeyRow], open: &[AttentionItem]) -> Table {
+    let mut table = Table::new(&["provider", "key", "node", "weight", "requests", "state"]);
+    let mut rows: Vec<_> = keys.iter().collect();
+    rows.sort_by_key(|row| (&row.provider, &row.key, &row.node));
+    for row in rows {
+        let is_failing =
+            row.suspended_ms.or(row.paced_ms).is_none() && problems::is_failing(open, &row.provider);
+        table.row(vec![
+            row.provider.to_string(),
+            row.key.to_string(),
+            row.node.to_string(),
+            row.weight.to_string(),
+            row.outstanding.to_string(),
+            if is_failing {
+                "failing".to_owned()
+            } else {
+                key_state(row.suspended_ms, row.paced_ms, "paced")
+            },
+        ]);
+    }
+    table
+}
+
+/// Per-model state of provider keys: suspension for that model, and remaining rate limits.
+fn key_models_table(keys: &[KeyRow]) -> Table {
+    let heading = ["provider", "key", "node", "model", "requests left", "tokens left", "state"];
+    let mut table = Table::new(&heading);
+    let mut rows: Vec<_> = keys.iter().flat_map(|key| key.models.iter().map(move |of| (key, of))).collect();
+    rows.sort_by_key(|(key, of)| (&key.provider, &key.key, &of.model, &key.node));
+    for (key, of) in rows {
+        table.row(vec![
+            key.provider.to_string(),
+            key.key.to_string(),
+            key.node.to_string(),
+            of.model.to_string(),
+            or_dash(of.requests_left),
+            or_dash(of.tokens_left),
+            key_state(of.suspended_ms, of.spent_ms, "rate limited"),
+        ]);
+    }
+    table
+}
+
+fn key_state(suspended_ms: Option<u64>, waits_ms: Option<u64>, label: &str) -> String {
+    let seconds = |ms: u64| format!("{} s", ms.div_ceil(1_000));
+    match (suspended_ms, waits_ms) {
+        (Some(0), _waits) => "suspended; the next request probes it".to_owned(),
+        (Some(ms), _waits) => format!("suspended for {}", seconds(ms)),
+        (None, Some(ms)) => format!("{label} for {}", seconds(ms)),
+        (None, None) => "serving".to_owned(),
+    }
+}
+
+/// A budget's window, as configuration files spell it.
+fn window_name(window: wire::catalog::Window) -> String {
+    if let wire::catalog::Window::Rolling { seconds } = window {
+        return format!("rolling {seconds}s");
+    }
+    format!("{window:?}").to_lowercase()
+}
+
+fn budgets_table(budgets: &[BudgetRow]) -> Table {
+    let heading = ["budget", "scope", "window", "limit", "spent", "at edges", "remaining", "reserved"];
+    let mut table = Table::new(&heading);
+    for budget in budgets {
+        let of = |value: base::Amount| rounded_amount(budget.unit, value.0.into());
+        table.row(vec![
+            budget.name.to_string(),
+            budget.scope.clone(),
+            window_name(budget.window),
+            budget.total_limit.map_or_else(|| of(budget.limit), |total| format!("{} in all", of(total))),
+            of(budget.spent),
+            of(budget.held.saturating_sub(budget.reserved)),
+            of(budget.unspent.unwrap_or(budget.left)),
+            of(budget.reserved),
+        ]);
+    }
+    table
+}
+
+/// Formats an amount. Money is rounded to cents, or to two digits below ten cents.
+fn rounded_amount(unit: Unit, value: u128) -> String {
+    const CENT_EXPONENT: u32 = 7;
+    let exponent = value.checked_ilog10().unwrap_or(0).saturating_sub(1).min(CENT_EXPONENT);
+    let step = if unit == Unit::NanoUsd { 10_u128.pow(exponent) } else { 1 };
+    amount(unit, (value + step / 2) / step * step)
+}
+
+/// Formats an amount exactly, with its unit.
+pub fn amount(unit: Unit, value: u128) -> String {
+    match unit {
+        Unit::NanoUsd => {
+            let nano = format!("{:09}", value % 1_000_000_000);
+            let fraction = nano.trim_end_matches('0');
+            format!("${}.{fraction:0<2}", value / 1_000_000_000)
+        }
+        Unit::Tokens => format!("{value} tokens"),
+        Unit::InputTokens => format!("{value} input tokens"),
+        Unit::OutputTokens => format!("{value} output tokens"),
+        Unit::Requests => format!("{value} calls"),
+    }
+}
+
+/// Formats a budget window by its start time.
+pub fn window(window: WindowId) -> String {
+    if window.0 == 0 { "total".to_owned() } else { format!("from {}", utc(window.0)) }
+}
+
+pub(crate) fn yes_no(value: bool) -> String {
+    if value { "yes" } else { "no" }.to_owned()
+}
+
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_are_exact() {
+        assert_eq!(amount(Unit::NanoUsd, 1_000_000_000), "$1.00");
+        assert_eq!(amount(Unit::NanoUsd, 12_500_000_001), "$12.500000001");
+        assert_eq!(amount(Unit::NanoUsd, 0), "$0.00");
+        assert_eq!(amount(Unit::Tokens, 7), "7 tokens");
+    }
+
+    #[test]
+    fn only_money_is_rounded_and_never_to_zero() {
+        let shown = [2_499_999_999, 3_149_000, 1, 0].map(|nano| rounded_amount(Unit::NanoUsd, nano));
+        assert_eq!(shown, ["$2.50", "$0.0031", "$0.000000001", "$0.00"]);
+        assert_eq!(rounded_amount(Unit::Tokens, 12_345), "12345 tokens");
+    }
+
+    #[test]
+    fn windows_are_spelled_as_in_files() {
+        let windows = [wire::catalog::Window::Month, wire::catalog::Window::Rolling { seconds: 60 }];
+        assert_eq!(windows.map(window_name), ["month", "rolling 60s"]);
+    }
+
+    #[test]
+    fn instants_are_dates_in_utc() {
+        assert_eq!(utc(1_796_012_710_788), "2026-11-30 04:25:10Z");
+        assert_eq!(window(WindowId(0)), "total");
+    }
+}

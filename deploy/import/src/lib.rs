@@ -1,0 +1,5 @@
+//! Readers of other products' files: providers' bills, LiteLLM's configuration and price catalogues.
+
+pub mod litellm;
+pub mod prices;
+mod yaml_text;

@@ -1,0 +1,15 @@
+//! Admits a routed request, tries its targets, and settles it exactly once.
+//!
+//! | Modules | Responsibility |
+//! |---|---|
+//! | [`dispatch`] | Tries the targets, with retries and hedging, until one responds. |
+//! | [`settle`] | Bills the call: writes its receipt and releases its hold. |
+//! | [`observe`] | Emits the records, spans and metrics of a request that has ended. |
+//! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
+//! | [`pacing`] | Holds a request back, or sheds it, while the node's processors are saturated. |
+
+pub mod admission;
+pub mod dispatch;
+pub mod observe;
+pub mod pacing;
+pub mod settle;

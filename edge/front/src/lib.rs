@@ -1,0 +1,18 @@
+//! What an edge needs before a request has a route.
+//!
+//! | Modules | Responsibility |
+//! |---|---|
+//! | [`limits`], [`tokenize`], [`identity`] | Rate and concurrency limits; token counts; authentication. |
+//! | [`snapshot`], [`rejection`] | The configuration in force; error responses. |
+//! | [`ingress`] | Listeners, HTTP, bodies, paths and headers. |
+//! | [`config`], [`rng`], [`reuse`] | The configuration file; random numbers; the results for texts that requests repeat. |
+
+pub mod config;
+pub mod identity;
+pub mod ingress;
+pub mod limits;
+pub mod rejection;
+pub mod reuse;
+pub mod rng;
+pub mod snapshot;
+pub mod tokenize;
