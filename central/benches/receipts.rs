@@ -158,7 +158,7 @@ async fn register(consensus: &Consensus, edge: &Name) -> Incarnation {
         have: None,
         progress: None,
     };
-    let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello, issued: None.into() };
+    let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello, issued: None };
     match consensus.propose(Command::Register(who)).await.unwrap() {
         CommandReply::Registered(incarnation) => incarnation,
         other => panic!("{other:?}"),

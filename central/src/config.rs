@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base::{NodeId, Role};
+use central_admin::DEFAULT_ADMIN_REQUESTS_PER_S;
 use central_admin::console_server::ConsoleConfig;
 use central_admin::listener_certificate::{CERTIFICATE_FILES, CertificateFiles, certificate_files};
 use central_core::yaml::integrations::identifier;
@@ -28,9 +29,6 @@ use wire::control::NodeAddr;
 
 /// Maximum time that a stopping node may wait for calls in progress: one hour.
 const MAX_DRAIN_S: u32 = 3_600;
-
-/// Four times the rate at which one caller must be able to mint keys.
-pub const DEFAULT_ADMIN_REQUESTS_PER_S: u32 = 2_000;
 
 const MAX_ADMIN_REQUESTS_PER_S: u32 = 1_000_000;
 

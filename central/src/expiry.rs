@@ -159,7 +159,7 @@ mod tests {
             build: String::new(),
             registered: WallMs::default(),
             left: false,
-            expiry: None.into(),
+            expiry: None,
         };
         let edges = BTreeMap::from([(a.clone(), node.clone()), (b.clone(), node)]);
         let witnesses =

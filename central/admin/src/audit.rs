@@ -132,7 +132,7 @@ pub(super) fn audit_actor(actor: &Actor) -> AuditActor {
     };
     let named =
         AuditActor::new(&actor.name, actor.principal.method(), actor.grants.iter().map(role), actor.address);
-    AuditActor { display_name: actor.principal.display_name().into(), ..named }
+    AuditActor { display_name: actor.principal.display_name(), ..named }
 }
 
 /// The tenant of an actor whose roles are all in one tenant.

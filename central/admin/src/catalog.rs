@@ -306,7 +306,7 @@ impl AdminState {
         let Some(keys) = &self.keys else { return Ok(Vec::new()) };
         let seal = |credential: &PlainCredential| {
             let sealed = keys.seal(&self.host, &credential.of, &credential.secret)?;
-            Ok((credential.of.clone(), SealedSecret { vault: credential.vault.clone().into(), ..sealed }))
+            Ok((credential.of.clone(), SealedSecret { vault: credential.vault.clone(), ..sealed }))
         };
         credentials.iter().map(seal).collect()
     }

@@ -170,34 +170,3 @@ fn server_config(certificate: Arc<ListenerCertificate>) -> Result<Arc<ServerConf
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config))
 }
-
-#[cfg(test)]
-mod tests {
-    use central::config::CentralConfig;
-
-    fn errors(table: &str) -> String {
-        let node = "data = 'd'\nid = 1\nmesh = {listen = '127.0.0.1:1', credentials = 'c'}\nadmin.listen = '127.0.0.1:2'";
-        let parsed = CentralConfig::parse("f", &format!("{node}\n[console]\n{table}\n"));
-        parsed.err().map(|error| error.to_string()).unwrap_or_default()
-    }
-
-    #[test]
-    fn only_a_loopback_url_may_be_in_cleartext() {
-        const TLS: &str = "tls = {certificate = 'c', key = 'k'}";
-        assert_eq!(errors("listen = '127.0.0.1:3'"), "");
-        assert_eq!(errors("listen = '0.0.0.0:3'"), "");
-        assert_eq!(errors("listen = '0.0.0.0:3'\nurl = 'https://example.com/a/b'"), "");
-        for (table, expected) in [
-            (format!("listen = '127.0.0.1:3'\n{TLS}"), "console.url: is required"),
-            (
-                format!("listen = '127.0.0.1:3'\n{TLS}\nurl = 'http://localhost'"),
-                "because the listener has `tls`",
-            ),
-            ("listen = '0.0.0.0:3'\nurl = 'http://example.com'".to_owned(), "unless its host is loopback"),
-            ("listen = '127.0.0.1:3'\nsession_s = 1".to_owned(), "console.session_s: must be between 60"),
-            ("listen = '127.0.0.1:3'\ntrusted_proxies = ['::/0']".to_owned(), "list only your proxies"),
-        ] {
-            assert!(errors(&table).contains(expected), "{table}: {}", errors(&table));
-        }
-    }
-}

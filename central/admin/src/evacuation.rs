@@ -142,7 +142,7 @@ impl AdminState {
             return Ok(false);
         }
         self.check_space(holdings, Some(&home), &leaving).await.map_err(refused)?;
-        let objects = Some(ObjectMove::Required).into();
+        let objects = Some(ObjectMove::Required);
         let removal =
             Removal { nodes, running_edges, region: None, drained_at: self.consensus.wall(), objects };
         let begin = Command::Removal(Box::new(RemovalCommand::Begin(target.to_owned(), removal)));

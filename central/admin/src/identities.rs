@@ -268,15 +268,8 @@ impl AdminState {
             token = token.for_machine(invitation);
         }
         let hash = hash(token.secret());
-        let terms = TokenTerms {
-            role,
-            region,
-            name,
-            ttl_s,
-            uses,
-            by: by.name.clone(),
-            is_for_machines: machine.into(),
-        };
+        let terms =
+            TokenTerms { role, region, name, ttl_s, uses, by: by.name.clone(), is_for_machines: machine };
         self.change_identities(IdentityCommand::CreateToken(hash, terms)).await?;
         let stored =
             self.read_current(|state| state.identities().tokens.get(&hash).map(TokenRecord::expires)).await?;

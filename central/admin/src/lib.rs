@@ -98,6 +98,9 @@ pub use http::rate_limit::RateLimiter;
 use http::routes::Routes;
 pub use requests::{HistogramCache, LiveSearches};
 
+/// Four times the rate at which one caller must be able to mint keys.
+pub const DEFAULT_ADMIN_REQUESTS_PER_S: u32 = 2_000;
+
 /// Maximum size of a request with configuration files, in bytes. `portolan config show` prints about 140 bytes per key or
 /// budget.
 const MAX_FILES_BODY_BYTES: usize = 256 * 1024 * 1024;

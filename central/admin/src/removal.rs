@@ -140,7 +140,7 @@ impl AdminState {
                  or add one with `portolan regions add`"
             )));
         }
-        let objects = self.plan_move(request, &nodes, &leaving).await.map_err(|why| refusal(&why))?.into();
+        let objects = self.plan_move(request, &nodes, &leaving).await.map_err(|why| refusal(&why))?;
         if request.dry_run {
             return Ok(());
         }

@@ -314,12 +314,10 @@ mod tests {
             email: Some("ann@example.com".into()),
             lapses: WallMs::default(),
         };
-        let lifecycle =
-            wire::catalog::KeyLifecycle { person: Some(person.into()).into(), ..Default::default() };
+        let lifecycle = wire::catalog::KeyLifecycle { person: Some(person.into()), ..Default::default() };
         let mut catalog = test_kit::fixtures::catalog();
         let first = catalog.keys.values().next().unwrap().clone();
-        let key =
-            Key { name: "person-7".parse().unwrap(), lifecycle: Some(lifecycle.into()).into(), ..first };
+        let key = Key { name: "person-7".parse().unwrap(), lifecycle: Some(lifecycle.into()), ..first };
         catalog.keys.insert(key.name.clone(), key);
         for (name, person) in [("Ann Lee", Some(7)), ("Ann@example.com", Some(7)), ("bob@example.com", None)]
         {
@@ -391,7 +389,7 @@ mod tests {
             assert!(params().authorized(&Reach::Mesh, &Catalog::default()).is_ok());
         }
         let shown = |reach: &Reach| {
-            let mut receipt = central_services::usage::tests::receipt(1);
+            let mut receipt = test_kit::fixtures::receipt(1);
             (receipt.provider, receipt.provider_key) = ("p".parse().ok(), "k".parse().ok());
             let row = visible(reach, api::ReceiptRow::new("edge".parse().unwrap(), receipt));
             MESH_DIMENSIONS.map(|dimension| row.values[&dimension].clone())

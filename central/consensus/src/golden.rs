@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Epoch, NodeId, Only, Revision, WallMs};
+use base::{Epoch, NodeId, Revision, WallMs};
 use central_core::audit::AuditEntry;
 use central_core::{Command, CommandEntry, CommandReply, ReplicatedState};
 use openraft::EntryPayload;

@@ -37,6 +37,7 @@ mod state_machine;
 mod status;
 mod store;
 mod takeover;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod timing;

@@ -300,7 +300,7 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::RenameRegion(_)
         | Command::SetMembers(_)
         | Command::Joined(_)
-        | Command::RewindLedger(_)
+        | Command::RewindLedger(())
         | Command::Claims { .. }
         | Command::Decide(_)
         | Command::Recover(_)

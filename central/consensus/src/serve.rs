@@ -197,11 +197,11 @@ impl Consensus {
             }
             MemberRequest::ReadIndex => MemberResponse::ReadIndex(self.read_index_here().await),
             MemberRequest::Audit(request) => MemberResponse::Audit(self.serve_audit(request).await),
-            MemberRequest::LogPosition(_) => MemberResponse::LogPosition(self.log_position().await),
+            MemberRequest::LogPosition(()) => MemberResponse::LogPosition(self.log_position().await),
             MemberRequest::TakeOver(takeover) => MemberResponse::TookOver(self.take_over(takeover).await),
-            MemberRequest::Profile(_) => MemberResponse::Profile(self.profile()),
+            MemberRequest::Profile(()) => MemberResponse::Profile(self.profile()),
             MemberRequest::WallClock => MemberResponse::WallClock(self.host().system_wall()),
-            MemberRequest::AcceptTime(_) => {
+            MemberRequest::AcceptTime(()) => {
                 self.shared.cluster_clock.lock().accept();
                 MemberResponse::WallClock(self.host().system_wall())
             }

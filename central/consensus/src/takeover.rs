@@ -162,7 +162,7 @@ impl Consensus {
     ) -> Result<(), String> {
         let at = self.wall();
         let era = central_core::recovery::next_era(survey.era, at);
-        let survivors = Survivors { era, members: survey.survivors.clone(), edges, lost, heir: heir.into() };
+        let survivors = Survivors { era, members: survey.survivors.clone(), edges, lost, heir };
         let mut command = Command::Removal(Box::new(RemovalCommand::Recover(survivors)));
         if let Some(scope) = AuditScope::current() {
             command = self.attributed(&scope, command);

@@ -195,13 +195,13 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use central_services::usage::tests::SingleNode;
-
     use super::*;
 
     async fn check_membership_during_commits() {
-        let node = SingleNode::new().await;
-        let (member, _usage, _writing) = node.start().await;
+        let dir = tempfile::tempdir().unwrap();
+        let member = crate::testing::single_member(&runtime::Host::real(), dir.path(), Default::default())
+            .await
+            .unwrap();
         let is_done = Arc::new(AtomicBool::new(false));
         let reader = member.clone();
         let should_stop = Arc::clone(&is_done);

@@ -3,7 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails to set up should panic")]
 
-use base::{Epoch, Priority, Revision, Since, WallMs};
+use base::{Epoch, Priority, Revision, WallMs};
 use central_core::{CatalogChange, Command, CommandEntry, LogMs, ReplicatedState};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use wire::catalog::{CatalogObject, Change, Limits, Tenant};

@@ -236,7 +236,7 @@ mod tests {
         let issued = IssuedChain {
             request: request.clone(),
             chain: "chain".to_owned(),
-            key: SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None.into() },
+            key: SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None },
             obtained: at(0),
             expires: at(900),
             renew_at: at(600),

@@ -260,9 +260,9 @@ impl fmt::Display for CredentialId {
         let Self { provider, key, replica, issuer_url, integration } = self;
         if let Some(at) = replica.as_ref().filter(|at| at.origin.is_empty()) {
             write!(f, "placed replicas of model {}", at.model)
-        } else if let Some(at) = &*replica {
+        } else if let Some(at) = replica {
             write!(f, "replica {key} of model {}", at.model)
-        } else if let Some(used) = &*integration {
+        } else if let Some(used) = integration {
             write!(f, "integration {key} ({})", used.field.path())
         } else if issuer_url.is_some() {
             write!(f, "issuer {key}")

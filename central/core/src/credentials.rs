@@ -125,7 +125,7 @@ pub(crate) fn missing_client_secret(
     sealed: impl Fn(&CredentialId) -> bool,
 ) -> Option<CatalogProblem> {
     CredentialId::used_by_issuer(issuer).filter(|id| !sealed(id)).map(|_missing| CatalogProblem {
-        object: ObjectId::Issuer(issuer.name.clone().into()),
+        object: ObjectId::Issuer(issuer.name.clone()),
         field: "sign_in.client_secret".to_owned(),
         message: "is not stored for this `url`; give it, or `confidential: false`".to_owned(),
     })

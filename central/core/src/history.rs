@@ -319,7 +319,7 @@ mod tests {
             note: String::new(),
             forward: Arc::default(),
             back: Vec::new(),
-            kind: kind,
+            kind,
             replaced_urls: Default::default(),
         };
         history.push(record, 2);

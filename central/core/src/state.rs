@@ -224,7 +224,7 @@ impl ReplicatedState {
             Command::Identity(command) => self.change_identities(now, command, effects),
             Command::AdminToken(command) => self.change_admin_tokens(now, command),
             Command::Console(command) => self.change_console_sessions(now, command),
-            Command::RewindLedger(_) => {
+            Command::RewindLedger(()) => {
                 effects.extend(
                     self.ledger
                         .rewind(now.at)
@@ -529,10 +529,9 @@ impl ReplicatedState {
             return false;
         }
         // The record keeps the time of the join, so that another edge's later revocation of the new holder applies.
-        self.identities.revoked.insert(
-            (role, name.clone()),
-            RevokedIdentity { at: from.min(at), readmitted, until: None.into() },
-        );
+        self.identities
+            .revoked
+            .insert((role, name.clone()), RevokedIdentity { at: from.min(at), readmitted, until: None });
         true
     }
 }

@@ -1,7 +1,10 @@
 //! Observes the mesh.
 //!
-//! [`status`] collects the nodes' views, [`live`] keeps a recent snapshot of them, [`problems`] finds what needs attention, and
-//! [`webhooks`] sends events.
+//! | Modules | Responsibility |
+//! |---|---|
+//! | [`problems`] | Finds what needs attention. |
+//! | [`live`] | Keeps a recent snapshot of the nodes' views. |
+//! | [`status`], [`webhooks`] | Collect the nodes' views; send events. |
 
 pub mod live;
 pub mod problems;

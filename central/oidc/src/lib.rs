@@ -1,5 +1,7 @@
 //! Requests to OpenID Connect issuers, by central and by `portolan auth login`.
 
+#![expect(missing_debug_implementations, reason = "types that hold prompts or secrets must not be printed")]
+
 pub mod allowed_hosts;
 mod credentials;
 pub mod flow;

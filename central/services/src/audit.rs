@@ -239,8 +239,5 @@ impl AuditLog {
 /// The associated data of the signing key's seal. No replica has an origin without a scheme.
 fn signing_key_id() -> Option<CredentialId> {
     let origin = ReplicaOrigin { model: "audit".parse().ok()?, origin: "checkpoints".to_owned() };
-    Some(CredentialId {
-        replica: Some(origin).into(),
-        ..CredentialId::of_provider(Name::mesh(), Name::mesh())
-    })
+    Some(CredentialId { replica: Some(origin), ..CredentialId::of_provider(Name::mesh(), Name::mesh()) })
 }

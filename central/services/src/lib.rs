@@ -2,12 +2,14 @@
 //!
 //! | Modules | Responsibility |
 //! |---|---|
-//! | [`sessions`], [`relay`], [`identities`] | Serve edges: control sessions, calls to providers, certificates. |
-//! | [`regions`], [`rollouts`], [`verification`] | Plan traffic and placement, advance rollouts and verify models. |
-//! | [`usage`], [`audit`], [`backup`] | Store and export receipts, audit records and the whole state. |
+//! | [`audit`], [`backup`], [`metrics`] | Export audit records, the whole state and the node's metrics. |
+//! | [`regions`], [`rollouts`] | Plan traffic and placement, and advance rollouts. |
+//! | [`sessions`], [`relay`], [`identities`], [`usage`], [`verification`], [`ledger_scan`] | Serve edges: control sessions, calls to providers, certificates, receipts, verifications and lost leases. |
 //! | [`acme`], [`vault`], [`key_sets`], [`status_feeds`] | Call outside services. |
+//! | [`config_health`] | Tracks which edges have applied the configuration. |
 //! | [`seal`], [`secret_source`] | Encrypt and read secrets. |
-//! | [`metrics`], [`ledger_scan`], [`config_health`] | Report on the state. |
+
+#![expect(missing_debug_implementations, reason = "types that hold prompts or secrets must not be printed")]
 
 pub mod acme;
 pub mod audit;

@@ -128,7 +128,7 @@ impl SealKeys {
         let aad = associated_data(of);
         key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
             .map_err(|_unspecified| failed())?;
-        Ok(SealedSecret { key: self.first, nonce, ciphertext: sealed, vault: None.into() })
+        Ok(SealedSecret { key: self.first, nonce, ciphertext: sealed, vault: None })
     }
 
     /// Decrypts the credential of a provider key.

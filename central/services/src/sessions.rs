@@ -267,7 +267,7 @@ fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option
 }
 
 fn nodes_message(state: &ReplicatedState) -> ToEdge {
-    let directory = state.edge_directory().into();
+    let directory = state.edge_directory();
     ToEdge::Nodes { stamp: state.nodes_stamp(), nodes: state.nodes(), directory }
 }
 

@@ -155,30 +155,30 @@ impl MeshAcceptor {
             StreamPurpose::Claims => {
                 claims::serve(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
-            StreamPurpose::Receipts(_) => self.sessions.receive_batch(&peer.node, receiver).await,
+            StreamPurpose::Receipts(()) => self.sessions.receive_batch(&peer.node, receiver).await,
             StreamPurpose::Regions => self.regions.serve(peer, sender, receiver).await,
-            StreamPurpose::Credentials(_) => {
+            StreamPurpose::Credentials(()) => {
                 self.relay.deliver(&self.host, || self.sessions.has_quorum(), peer, sender).await
             }
-            StreamPurpose::Acme(_) => {
+            StreamPurpose::Acme(()) => {
                 self.acme.serve(|| self.sessions.has_quorum(), peer, (sender, receiver)).await
             }
-            StreamPurpose::Limits(_) => {
+            StreamPurpose::Limits(()) => {
                 self.relay.egress().shared_limits().clone().serve(peer.clone(), (sender, receiver)).await;
                 Ok(())
             }
-            StreamPurpose::KeyPauses(_) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
-            StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
-            StreamPurpose::Identity(_) => self.issuer.serve(connection, sender, receiver).await,
-            StreamPurpose::Registration(_) => self.regions.serve_registration(peer, sender, receiver).await,
-            StreamPurpose::Spend(_) | StreamPurpose::Erasure(_) => {
+            StreamPurpose::KeyPauses(()) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
+            StreamPurpose::Detour(()) => self.detour(connection, sender, receiver).await,
+            StreamPurpose::Identity(()) => self.issuer.serve(connection, sender, receiver).await,
+            StreamPurpose::Registration(()) => self.regions.serve_registration(peer, sender, receiver).await,
+            StreamPurpose::Spend(()) | StreamPurpose::Erasure(()) => {
                 self.read_state(opening, sender, receiver).await
             }
-            StreamPurpose::Capture(_) => {
+            StreamPurpose::Capture(()) => {
                 self.relay.egress().serve_capture_command(connection, (sender, receiver)).await
             }
-            StreamPurpose::Clock(_) => self.consensus.serve_clock(&peer.node, sender, receiver).await,
-            StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
+            StreamPurpose::Clock(()) => self.consensus.serve_clock(&peer.node, sender, receiver).await,
+            StreamPurpose::Ping(()) => MeshConnection::pong(sender).await,
             StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
             StreamPurpose::Status => self.overview.serve(connection, sender).await,
             StreamPurpose::Usage => {
@@ -187,16 +187,16 @@ impl MeshAcceptor {
             StreamPurpose::Call
             | StreamPurpose::Refusal
             | StreamPurpose::Replay
-            | StreamPurpose::Requests(_)
-            | StreamPurpose::EdgeQuery(_)
-            | StreamPurpose::RouteQuery(_)
+            | StreamPurpose::Requests(())
+            | StreamPurpose::EdgeQuery(())
+            | StreamPurpose::RouteQuery(())
             | StreamPurpose::Stored
-            | StreamPurpose::Handover(_)
-            | StreamPurpose::Responses(_)
-            | StreamPurpose::Feedback(_)
-            | StreamPurpose::Verification(_)
-            | StreamPurpose::Playground(_)
-            | StreamPurpose::Sibling(_)
+            | StreamPurpose::Handover(())
+            | StreamPurpose::Responses(())
+            | StreamPurpose::Feedback(())
+            | StreamPurpose::Verification(())
+            | StreamPurpose::Playground(())
+            | StreamPurpose::Sibling(())
             | StreamPurpose::Health => Ok(()),
         }
     }
@@ -208,7 +208,7 @@ impl MeshAcceptor {
         sender: FrameSender,
         receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
-        if matches!(opening, StreamPurpose::Erasure(_)) {
+        if matches!(opening, StreamPurpose::Erasure(())) {
             erasure::serve(&self.host, &self.consensus, sender, receiver).await
         } else {
             spend::serve(&self.consensus, &self.sessions, sender, receiver).await
@@ -255,35 +255,35 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         StreamPurpose::Control
         | StreamPurpose::Call
         | StreamPurpose::Claims
-        | StreamPurpose::Receipts(_)
+        | StreamPurpose::Receipts(())
         | StreamPurpose::Regions
-        | StreamPurpose::Credentials(_)
-        | StreamPurpose::Acme(_)
-        | StreamPurpose::Identity(_)
-        | StreamPurpose::Registration(_)
-        | StreamPurpose::Spend(_)
-        | StreamPurpose::Erasure(_)
-        | StreamPurpose::Clock(_)
-        | StreamPurpose::Detour(_) => role == Role::Edge,
-        StreamPurpose::KeyPauses(_)
-        | StreamPurpose::Limits(_)
-        | StreamPurpose::Capture(_)
-        | StreamPurpose::Ping(_)
+        | StreamPurpose::Credentials(())
+        | StreamPurpose::Acme(())
+        | StreamPurpose::Identity(())
+        | StreamPurpose::Registration(())
+        | StreamPurpose::Spend(())
+        | StreamPurpose::Erasure(())
+        | StreamPurpose::Clock(())
+        | StreamPurpose::Detour(()) => role == Role::Edge,
+        StreamPurpose::KeyPauses(())
+        | StreamPurpose::Limits(())
+        | StreamPurpose::Capture(())
+        | StreamPurpose::Ping(())
         | StreamPurpose::Rpc
         | StreamPurpose::Status
         | StreamPurpose::Usage => true,
         StreamPurpose::Refusal
         | StreamPurpose::Replay
-        | StreamPurpose::Requests(_)
-        | StreamPurpose::EdgeQuery(_)
-        | StreamPurpose::RouteQuery(_)
+        | StreamPurpose::Requests(())
+        | StreamPurpose::EdgeQuery(())
+        | StreamPurpose::RouteQuery(())
         | StreamPurpose::Stored
-        | StreamPurpose::Handover(_)
-        | StreamPurpose::Responses(_)
-        | StreamPurpose::Feedback(_)
-        | StreamPurpose::Verification(_)
-        | StreamPurpose::Playground(_)
-        | StreamPurpose::Sibling(_)
+        | StreamPurpose::Handover(())
+        | StreamPurpose::Responses(())
+        | StreamPurpose::Feedback(())
+        | StreamPurpose::Verification(())
+        | StreamPurpose::Playground(())
+        | StreamPurpose::Sibling(())
         | StreamPurpose::Health => false,
     }
 }

@@ -4,7 +4,6 @@ mod authority;
 
 use std::time::Duration;
 
-use base::Only;
 use central::acme::config::AcmeConfig;
 use central::api::{CertificateRow, StatusResponse};
 use central_core::acme::{CertificateRequest, CertificateSpec, ValidationMethod};

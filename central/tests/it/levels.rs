@@ -1,6 +1,5 @@
 //! Tests of the checks that keep a mesh of two releases at a format level that all of its nodes can read.
 
-use base::Only;
 use central::api;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};

@@ -70,7 +70,7 @@ async fn an_edges_report_reaches_viewers_and_a_stream_ends_with_the_node() {
     let site = "provider:p".parse().ok();
     let key = TrafficKey { tenant: "acme".parse().ok(), model: "m".parse().ok(), site };
     let rows = vec![(key, TrafficCounts { requests: 6, ..TrafficCounts::default() })];
-    let traffic = Some(TrafficReport { span_ms: 2_000, rows, is_truncated: false }).into();
+    let traffic = Some(TrafficReport { span_ms: 2_000, rows, is_truncated: false });
     let report = EdgeObservations { traffic, ..EdgeObservations::default() };
     sender.send(FrameKind::RPC_REQUEST, &report).await.unwrap();
 

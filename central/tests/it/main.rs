@@ -14,6 +14,7 @@ mod inspect;
 mod integrations;
 mod levels;
 mod live;
+mod node_file;
 mod objects;
 mod reports;
 mod roles;

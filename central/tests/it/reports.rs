@@ -1,6 +1,6 @@
 //! Reports of spending over the receipts that an edge sends.
 
-use base::{Incarnation, NanoUsd, RequestId, ServiceTier, Since, Tokens, Usage, WallMs};
+use base::{Incarnation, NanoUsd, RequestId, ServiceTier, Tokens, Usage, WallMs};
 use serde_json::Value;
 use wire::ledger::{Outcome, Receipt, ReceiptBatch, ReceiptKind};
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Only;
 use central::api;
 use central::vault::{NodeLogin, VaultAuth, VaultConfig};
 use http::{Method, Request, Response, StatusCode};

@@ -350,7 +350,7 @@ fn config(dir: &TempDir) -> CentralConfig {
         id: NodeId(1),
         mesh: CentralMeshConfig { listen: LOOPBACK, advertise: None, credentials: dir.path().to_owned() },
         admin: LOOPBACK,
-        admin_requests_per_s: central::config::DEFAULT_ADMIN_REQUESTS_PER_S,
+        admin_requests_per_s: central::admin::DEFAULT_ADMIN_REQUESTS_PER_S,
         admin_tls: None,
         console: None,
         metrics: None,

@@ -106,7 +106,7 @@ impl UsageStore {
                 let staged = self.stage(*first, rows);
                 let adopted = staged.and_then(|()| match next {
                     Some(_more) => Ok(()),
-                    None => self.adopt(*pruned, &lost),
+                    None => self.adopt(*pruned, lost),
                 });
                 if adopted.is_err() {
                     self.ids = crate::store::IdCache::default();
@@ -201,7 +201,7 @@ fn hours(
     let next = last.filter(|_more| found.len() >= MAX_HOURS);
     let mut lost = gaps::describe(connection, &coverage(connection)?.0.missing)?;
     lost.retain(|gap| gap.entries.upto <= pruned);
-    Ok(BackfillPage::Hours { pruned, first: after.is_none(), rows: found, next, lost: lost })
+    Ok(BackfillPage::Hours { pruned, first: after.is_none(), rows: found, next, lost })
 }
 
 fn receipts(connection: &Connection, span: RevisionRange) -> Result<BackfillPage, UsageStoreError> {
@@ -315,7 +315,7 @@ impl StoredReceipt {
             kind: dims.kind,
             at: WallMs::from_millis(unsigned(2)?),
             tenant: dims.tenant.name,
-            tenant_generation: dims.tenant.generation.into(),
+            tenant_generation: dims.tenant.generation,
             app: dims.app,
             key: dims.key,
             scenario: dims.scenario,

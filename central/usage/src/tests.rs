@@ -41,7 +41,7 @@ fn receipt(seed: u64) -> Receipt {
         requested_model: seed.is_multiple_of(2).then(|| word("route")),
         routing: wire::ledger::ReceiptRouting {
             all_tags: Default::default(),
-            unpriced: seed.is_multiple_of(13).into(),
+            unpriced: seed.is_multiple_of(13),
             rule: seed.is_multiple_of(6).then(|| word("night")),
             rollout: seed.is_multiple_of(2).then(|| wire::rollout::RolloutArm {
                 rollout: word("next"),
@@ -69,8 +69,7 @@ fn receipt(seed: u64) -> Receipt {
         usage: Usage {
             regional: seed.is_multiple_of(3).then_some(true),
             media: base::MediaInput { image_input: 2, video_input: 3, cached_audio: 5, cached_image: 7 }
-                .map(|of| u32::try_from(seed % of).unwrap())
-                .into(),
+                .map(|of| u32::try_from(seed % of).unwrap()),
             input: Tokens(seed % 1_000),
             cached_input: Tokens(seed % 7),
             cache_write: Tokens(seed % 5),

@@ -52,7 +52,7 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The default log of a service, and the one for a person who watches.
 const SERVICE_LOG: &str = "info,openraft=error";
-const BRIEF_LOG: &str = "warn,openraft=error,audit=error,central::problems=info,requests=debug";
+const BRIEF_LOG: &str = "warn,openraft=error,audit=error,central_monitor::problems=info,requests=debug";
 
 pub(crate) fn run(mut arguments: Serve) -> CliResult {
     if let Some(file) =

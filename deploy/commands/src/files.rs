@@ -100,7 +100,7 @@ pub fn is_dir(path: &Path) -> bool {
 
 /// The permission bits of a file.
 #[cfg(test)]
-pub fn mode(path: &Path) -> u32 {
+pub(crate) fn mode(path: &Path) -> u32 {
     use std::os::unix::fs::PermissionsExt as _;
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }

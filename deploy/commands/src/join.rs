@@ -118,7 +118,7 @@ async fn join(host: &Host, options: &JoinArgs, token: &JoinToken) -> Result<Node
         name: options.name.clone(),
         secret: token.secret().to_vec(),
         public_key,
-        machine: None.into(),
+        machine: None,
     };
     let wait = Duration::from_secs(options.wait);
     let (certificate, authorities) = match redeem(host, &options.central, wait, token, &request).await {

@@ -2,6 +2,8 @@
 //!
 //! [`admin`] has the commands that call the admin API through [`client`].
 
+#![expect(missing_debug_implementations, reason = "types that hold prompts or secrets must not be printed")]
+
 pub mod admin;
 pub mod args;
 pub mod bills;

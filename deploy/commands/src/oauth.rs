@@ -3,7 +3,7 @@
 
 pub(crate) mod brokered;
 #[cfg(test)]
-pub mod tests;
+pub(crate) mod tests;
 
 use std::fmt;
 use std::sync::Arc;

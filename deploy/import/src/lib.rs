@@ -1,4 +1,4 @@
-//! Readers of other products' files: providers' bills, LiteLLM's configuration and price catalogues.
+//! Readers of other products' files: LiteLLM's configuration and price catalogues.
 
 pub mod litellm;
 pub mod prices;

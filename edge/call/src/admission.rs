@@ -28,7 +28,7 @@ use base::{Amount, BudgetId, Mono, Name, Tokens};
 use edge_core::limits::{Cost, LimitExceeded};
 use edge_core::plan::{ModelCandidate, NodeLinks};
 use edge_front::identity::Caller;
-pub(crate) use edge_front::limits::LimitLevel;
+pub use edge_front::limits::LimitLevel;
 use edge_front::limits::queue::{LimitGrant, ModelLimitRequest};
 use edge_front::limits::{LimitPermits, LimitRefusal, LimitRequest, RateLimitStatus};
 use edge_front::snapshot::SharedLimiter;

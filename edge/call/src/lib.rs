@@ -8,6 +8,8 @@
 //! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
 //! | [`pacing`] | Holds a request back, or sheds it, while the node's processors are saturated. |
 
+#![expect(missing_debug_implementations, reason = "types that hold prompts or secrets must not be printed")]
+
 pub mod admission;
 pub mod dispatch;
 pub mod observe;

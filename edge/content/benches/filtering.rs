@@ -39,10 +39,10 @@ const PROSE: &str = concat!(
     include_str!("../../../docs/design/api-translation.md")
 );
 const CODE: &str = concat!(
-    include_str!("../../../edge/src/pipeline/admission.rs"),
-    include_str!("../../../edge/src/pipeline/convert.rs"),
-    include_str!("../../../edge/src/pipeline/dispatch.rs"),
-    include_str!("../../../edge/src/pipeline/respond.rs"),
+    include_str!("../../../edge/call/src/admission.rs"),
+    include_str!("../../../edge/route/src/convert.rs"),
+    include_str!("../../../edge/call/src/dispatch.rs"),
+    include_str!("../../../edge/pipeline/src/respond.rs"),
 );
 
 struct Case {

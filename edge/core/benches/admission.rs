@@ -106,7 +106,7 @@ fn limiters() -> Limiters {
         requests_per_min: calls,
         tokens_per_min: tokens,
         tokens_per_day: tokens,
-        scope: None.into(),
+        scope: None,
     };
     std::array::from_fn(|_gate| Mutex::new(Limiter::new(limits)))
 }

@@ -7,6 +7,8 @@
 //! | [`ingress`] | Listeners, HTTP, bodies, paths and headers. |
 //! | [`config`], [`rng`], [`reuse`] | The configuration file; random numbers; the results for texts that requests repeat. |
 
+#![expect(missing_debug_implementations, reason = "types that hold prompts or secrets must not be printed")]
+
 pub mod config;
 pub mod identity;
 pub mod ingress;

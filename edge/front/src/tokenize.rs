@@ -109,8 +109,8 @@ struct ExactCount {
     rest: Tokens,
 }
 
-impl TokenCounter {
-    pub fn new() -> Self {
+impl Default for TokenCounter {
+    fn default() -> Self {
         Self(Arc::new(TokenCounterInner {
             counts: ResultTable::new(CACHE_BYTES, CACHE_IDLE_LIFETIME),
             calibrations: Lock::new(GenerationCache::with_capacity(MAX_CALIBRATED_MODELS)),
@@ -120,7 +120,9 @@ impl TokenCounter {
             missing: ArcSwap::default(),
         }))
     }
+}
 
+impl TokenCounter {
     /// The model's tokenizer, if it is built in or its file has been loaded.
     pub fn tokenizer(&self, model: &Model) -> Option<Tokenizer> {
         let name = model.tokenizer.as_deref()?;

@@ -9,13 +9,15 @@
 //! |---|---|
 //! | [`explain`], [`mcp`] | Run stages for `portolan routes test`, without their effects, and for the MCP gateway. |
 //! | [`passthrough`] | Runs the stages that need not read the body, for a passthrough route. |
-//! | `pipeline` | This file. |
+//! | `lib` | This file. |
 //! | [`fallback`], [`realtime`] | Serve a cached response or the fallback model after a failure; relay a realtime session. |
 //! | [`cold_start`] | Lets a call wait for a replica of a placed model. |
 //! | [`services`] | Builds the service of each stage, and authenticates callers. |
 //! | [`respond`] | Sends the response to the client, and continues a stream that was cut. |
 //! | [`mcp_servers`] | Keeps MCP servers' lists and sessions. |
 //! | [`websocket`] | The WebSocket protocol. |
+
+#![expect(missing_debug_implementations, reason = "types that hold prompts or secrets must not be printed")]
 
 mod cold_start;
 pub mod explain;

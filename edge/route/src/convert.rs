@@ -602,7 +602,7 @@ mod tests {
             let plain = fixtures::model("m", "http://127.0.0.1:1");
             let model = Model { audio, file_tokens: file_tokens.map(Tokens), ..plain };
             let messages = format!(r#"[{{"role":"user","content":[{part}]}}]"#);
-            counted(&TokenCounter::new(), &model, &messages).await.size(&model)
+            counted(&TokenCounter::default(), &model, &messages).await.size(&model)
         };
         let audio = AudioBounds { tokens_per_s: Some(10), least_kbps: Some(8), most_tokens: None };
         let most = |most| Some(AudioBounds { most_tokens: Some(Tokens(most)), ..audio });
@@ -662,13 +662,13 @@ mod tests {
             image_tokens: Some(Tokens(1_000)),
             ..unknown.clone()
         };
-        let call = counted(&TokenCounter::new(), &known, messages).await;
+        let call = counted(&TokenCounter::default(), &known, messages).await;
         [&known, &unknown].map(|model| call.size(model))
     }
 
     /// A call's size at a model whose tokenizer is a file.
     async fn size_by_file(messages: &str) -> CallSize {
-        let token_counter = TokenCounter::new();
+        let token_counter = TokenCounter::default();
         let dir = tempfile::tempdir().unwrap();
         let json = Bytes::from_static(fixtures::TINY_TOKENIZER.as_bytes());
         let file = dir.path().join("tiny.json");

@@ -11,6 +11,8 @@
 //! | [`overrides`] | The timeouts, strategy and region that a request sets. |
 //! | [`context`], [`route_trace`] | What every stage may use of the node; the record of a routing decision. |
 
+#![expect(missing_debug_implementations, reason = "types that hold prompts or secrets must not be printed")]
+
 pub mod arrival;
 pub mod context;
 pub mod convert;

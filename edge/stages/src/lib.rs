@@ -11,6 +11,8 @@
 //! | [`references`] | Expands references to stored responses, checks provider ids, and later stores the response. |
 //! | [`store`] | Keeps stored responses. |
 
+#![expect(missing_debug_implementations, reason = "types that hold prompts or secrets must not be printed")]
+
 pub mod background;
 pub mod cache;
 pub mod guardrails;

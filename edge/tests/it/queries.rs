@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base::{Only, Role};
+use base::Role;
 use mesh::pki::{self, IssuedCertificate};
 use mesh::{ConnectionPurpose, ExpectedPeer, FrameReceiver, MeshConnection, MeshEndpoint, NodeCredentials};
 use runtime::Host;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use base::{Amount, NanoUsd, Price, Rates, Since, Tokens, Unit};
+use base::{Amount, NanoUsd, Price, Rates, Tokens, Unit};
 use futures_util::future::join_all;
 use runtime::AbortOnDrop;
 use test_kit::{TestResponse, fixtures};

@@ -135,7 +135,7 @@ impl RequestAuth {
     pub(crate) fn header(&self, dialect: Dialect) -> Option<(&str, String)> {
         let (name, prefix) = match &self.credential.0.auth {
             Auth::Query { .. }
-            | Auth::Client(_)
+            | Auth::Client(())
             | Auth::Hmac(_)
             | Auth::Sigv4(_)
             | Auth::Identity(CloudIdentity::Aws(_)) => return None,

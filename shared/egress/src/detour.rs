@@ -54,7 +54,7 @@ async fn open_onward(
 ) -> Result<Option<(FrameSender, FrameReceiver)>, MeshError> {
     let Detour { to, opening } = receiver.expect(FrameKind::RPC_REQUEST).await?;
     let Some(destination) = lookup(&to) else { return Ok(None) };
-    if matches!(opening, StreamPurpose::Ping(_)) {
+    if matches!(opening, StreamPurpose::Ping(())) {
         let Ok(connection) = links.connect(&destination).await else { return Ok(None) };
         return Ok(connection.open(opening).await.ok());
     }

@@ -67,7 +67,7 @@ fn serving(catalog: &Catalog, model: &Model, provider: &Provider) -> ServingPoli
     let is_engine = model.resolved_traits(Some(provider)).engine().is_some();
     let needs_salt = is_engine || (!is_hosted && catalog.has_several_tenants());
     let cache_salt = model.serving.cache_salt.or_else(|| (!needs_salt).then_some(false));
-    ServingPolicy { cache_salt: cache_salt.into(), ..ServingPolicy::default() }
+    ServingPolicy { cache_salt, ..ServingPolicy::default() }
 }
 
 /// The provider's keys that have a secret. A single unnamed credential, or a cloud identity, is one key

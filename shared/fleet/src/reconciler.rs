@@ -242,10 +242,10 @@ impl Reconciler {
             cost_percent,
             replicas: self.roster.entries().map(|entry| entry.placed.clone()).collect(),
             problems,
-            inventory: self.inventory(now).into(),
-            mode: self.mode.into(),
+            inventory: self.inventory(now),
+            mode: self.mode,
             allocations: allocations.collect(),
-            models: models.into(),
+            models,
             failed_stops: self.failed_stops.iter().cloned().collect(),
         }
     }
@@ -432,9 +432,9 @@ impl Reconciler {
             port,
             pod: None,
             is_scaled: false,
-            shared_gb: shared_gb.into(),
-            previous_version: None.into(),
-            upstream_model: None.into(),
+            shared_gb,
+            previous_version: None,
+            upstream_model: None,
         };
         self.roster.0.push(entry.clone());
         Some(entry)

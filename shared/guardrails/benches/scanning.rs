@@ -32,11 +32,11 @@ const PROSE: &str = concat!(
     include_str!("../../../simulations/planet.md"),
 );
 const CODE: &str = concat!(
-    include_str!("../../../edge/src/pipeline/admission.rs"),
-    include_str!("../../../edge/src/pipeline/convert.rs"),
-    include_str!("../../../edge/src/pipeline/dispatch.rs"),
-    include_str!("../../../edge/src/pipeline/respond.rs"),
-    include_str!("../../../edge/src/pipeline/settle.rs"),
+    include_str!("../../../edge/call/src/admission.rs"),
+    include_str!("../../../edge/route/src/convert.rs"),
+    include_str!("../../../edge/call/src/dispatch.rs"),
+    include_str!("../../../edge/pipeline/src/respond.rs"),
+    include_str!("../../../edge/call/src/settle.rs"),
     include_str!("../../../tests/bench/overhead.py"),
 );
 const JSON: &str = include_str!("../../../docs/openapi.json");

@@ -295,8 +295,8 @@ fn a_mutated_document_of_an_issuer_is_refused_or_reads_back() {
 
 #[test]
 fn an_id_token_serves_only_the_sign_in_of_its_own_client() {
-    let sign_in = SignIn { client_id: "cli".to_owned(), uses_id_token: true.into(), ..SignIn::default() };
-    let issuer = Issuer { sign_in: Some(sign_in), accepts_id_tokens: true.into(), ..issuer() };
+    let sign_in = SignIn { client_id: "cli".to_owned(), uses_id_token: true, ..SignIn::default() };
+    let issuer = Issuer { sign_in: Some(sign_in), accepts_id_tokens: true, ..issuer() };
     for (changes, expected) in [
         (json!({ "aud": "cli", "at_hash": "x" }), "ok"),
         (json!({ "aud": ["cli", "other"], "azp": "cli" }), "ok"),
@@ -312,8 +312,8 @@ fn an_id_token_serves_only_the_sign_in_of_its_own_client() {
 
 #[test]
 fn tokens_of_cognito_and_dex_are_accepted_only_for_a_listed_client() {
-    let of_dex = Issuer { accepts_id_tokens: true.into(), ..issuer() };
-    let by_azp = Issuer { audience_claim: Some("azp".to_owned()).into(), ..issuer() };
+    let of_dex = Issuer { accepts_id_tokens: true, ..issuer() };
+    let by_azp = Issuer { audience_claim: Some("azp".to_owned()), ..issuer() };
     let plain = issuer();
     for (issuer, changes, expected) in [
         (&plain, json!({ "aud": null, "token_use": "access", "client_id": AUDIENCE }), "ok"),

@@ -363,7 +363,7 @@ impl MeshConnection {
                 host.timeout(OPENING_TIMEOUT, receiver.expect::<StreamPurpose>(FrameKind::OPENING)).await;
             match read {
                 Ok(Ok(opening)) => {
-                    let is_call = matches!(opening, StreamPurpose::Call | StreamPurpose::Detour(_));
+                    let is_call = matches!(opening, StreamPurpose::Call | StreamPurpose::Detour(()));
                     receiver.call = is_call.then(|| liveness.begin_call());
                     Some((opening, sender, receiver))
                 }

@@ -119,7 +119,7 @@ impl JoinToken {
             name: Name::mesh(),
             secret: self.secret.to_vec(),
             public_key: pki::public_key(key)?,
-            machine: Some(MachineRequest { proof, host, port }).into(),
+            machine: Some(MachineRequest { proof, host, port }),
         })
     }
 

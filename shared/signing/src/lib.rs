@@ -48,7 +48,7 @@ pub fn check(auth: &Auth, credential: &str) -> Result<(), CredentialFormatError>
         Auth::Identity(_) => {
             Err(CredentialFormatError("left out, because this scheme uses the node's cloud identity"))
         }
-        Auth::Client(_) => Err(CredentialFormatError("left out, because each client sends its own")),
+        Auth::Client(()) => Err(CredentialFormatError("left out, because each client sends its own")),
         _any if !visible => {
             Err(CredentialFormatError("visible ASCII characters without spaces, as a header can carry"))
         }

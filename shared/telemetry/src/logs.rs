@@ -23,7 +23,7 @@ pub enum Format {
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The filter is malformed, such as `info,quinn=loud`.
-    #[error("the log filter {filter:?} is not of the form `info,portolan=debug`")]
+    #[error("the log filter {filter:?} is not of the form `info,edge=debug`")]
     Filter {
         /// The invalid filter.
         filter: String,

@@ -227,12 +227,12 @@ impl CallHead {
 
     /// Set if the call is on a passthrough route.
     pub fn passthrough(&self) -> Option<&RequestLine> {
-        if let CallPurpose::Passthrough(line) = &self.purpose { Some(&line) } else { None }
+        if let CallPurpose::Passthrough(line) = &self.purpose { Some(line) } else { None }
     }
 
     /// The path of a call of the operation `extension`, if it is an allowed one.
     pub fn extension(&self) -> Option<ExtensionPath> {
-        if let CallPurpose::Extension(path) = &self.purpose { ExtensionPath::find(&path) } else { None }
+        if let CallPurpose::Extension(path) = &self.purpose { ExtensionPath::find(path) } else { None }
     }
 
     /// Whether the server answers with its tokenizer alone.

@@ -154,8 +154,7 @@ pub(crate) fn profile(gpus: u32) -> ResourceProfile {
         critical: false,
         regions: Residency::default(),
         version: named(1),
-        controls: Arc::new(PlacementControls { min_replicas: Some(0), ..PlacementControls::default() })
-            .into(),
+        controls: Arc::new(PlacementControls { min_replicas: Some(0), ..PlacementControls::default() }),
     }
 }
 
@@ -212,7 +211,7 @@ pub(crate) fn problem(
     let region = |index| SteadyRegion {
         site: site(index),
         name: named(index),
-        fleet: Fleet { inventory: nodes(rng.usize(2..=6)).into(), ..Fleet::default() },
+        fleet: Fleet { inventory: nodes(rng.usize(2..=6)), ..Fleet::default() },
         goal: BTreeMap::new(),
     };
     let regions: Vec<_> = (0..regions).map(region).collect();

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use base::{Epoch, Role, Since};
+use base::{Epoch, Role};
 use mesh::{
     ConnectionPurpose, ExpectedPeer, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint,
     NodeCredentials,

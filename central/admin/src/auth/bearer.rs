@@ -223,8 +223,7 @@ fn user_refusal(credential: &[u8], catalog: &Catalog, now: WallMs, error: &Token
     let Some((issuer, subject)) = jwt::signed_subject(credential, catalog.issuers.values(), now) else {
         return BearerError::Invalid(why);
     };
-    let user =
-        Principal::User { issuer: issuer.name.clone(), subject, groups: Vec::new(), profile: None.into() };
+    let user = Principal::User { issuer: issuer.name.clone(), subject, groups: Vec::new(), profile: None };
     BearerError::Refused { holder: user.to_string(), why }
 }
 

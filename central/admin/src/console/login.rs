@@ -135,7 +135,7 @@ impl AdminState {
             source: None,
             is_link: false,
             expires,
-            source_expires: None.into(),
+            source_expires: None,
         };
         let token = format!("{SESSION_PREFIX}{}", new_secret(&self.host).0);
         self.change_sessions(ConsoleCommand::Add(mesh::join::hash(token.as_bytes()), Box::new(session)))

@@ -107,14 +107,7 @@ async fn create_link(
     let expires = source_expires.map_or(expires, |end| end.min(expires));
     let (code, hash) = new_secret(&admin.host);
     let scope = ConsoleCredential::scope_of(&principal, &catalog);
-    let link = ConsoleCredential {
-        principal,
-        scope,
-        source,
-        is_link: true,
-        expires,
-        source_expires: source_expires.into(),
-    };
+    let link = ConsoleCredential { principal, scope, source, is_link: true, expires, source_expires };
     admin.change_sessions(ConsoleCommand::Add(hash, Box::new(link))).await?;
     let url = admin.console.site.as_ref().map(|site| format!("{}#code={code}", site.url));
     Ok(Json(api::ConsoleLink { url, code, expires }))
@@ -261,7 +254,7 @@ impl AdminState {
                     source,
                     is_link: false,
                     expires,
-                    source_expires: None.into(),
+                    source_expires: None,
                 }),
             )
         };

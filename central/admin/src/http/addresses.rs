@@ -91,17 +91,17 @@ fn member_addresses(state: &ReplicatedState) -> Option<HeaderValue> {
 
 #[cfg(test)]
 mod tests {
-    use central_services::usage::tests::SingleNode;
+    use central_consensus::testing::single_member;
     use futures_util::FutureExt as _;
 
     use super::*;
 
     #[tokio::test]
     async fn a_member_announces_its_address_as_soon_as_the_state_lacks_it() {
-        let node = SingleNode::new().await;
-        let (consensus, _usage, _writing) = node.start().await;
+        let host = runtime::Host::real();
+        let dir = tempfile::tempdir().unwrap();
+        let consensus = single_member(&host, dir.path(), Default::default()).await.unwrap();
         let name: Name = "c1".parse().unwrap();
-        let host = node.host.clone();
         let wait_for = async |holds: &dyn Fn(&ReplicatedState) -> bool| {
             let mut applied = consensus.applied();
             let waiting = applied.wait_for(|_revision| consensus.read(holds));

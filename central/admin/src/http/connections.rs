@@ -206,7 +206,7 @@ mod tests {
             issuer: "sso".parse().unwrap(),
             subject: number.to_string(),
             groups: Vec::new(),
-            profile: None.into(),
+            profile: None,
         };
         let members: Vec<_> = (0..300).filter_map(|number| join(&user(number))).collect();
         let flood: Vec<_> = (0..300).map(|_attempt| connect(&table, "192.0.2.1")).collect();

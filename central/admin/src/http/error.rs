@@ -236,7 +236,7 @@ impl From<CommandRejection> for AdminError {
             | CommandRejection::InvalidSteering(_)
             | CommandRejection::Registration(_)
             | CommandRejection::AdminToken(_)
-            | CommandRejection::Unreported(_)
+            | CommandRejection::Unreported(())
             | CommandRejection::Identity(_) => Self::conflict(refusal.to_string()),
             CommandRejection::Invalid(_) => Self::invalid(refusal.to_string(), Vec::new()),
             CommandRejection::NoSuchEpoch { .. } => Self::not_found(refusal.to_string()),

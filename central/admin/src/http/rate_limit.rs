@@ -86,9 +86,8 @@ pub(crate) async fn enforce(State(admin): SharedState, request: Request, next: N
 
 #[cfg(test)]
 mod tests {
-    use central::config::DEFAULT_ADMIN_REQUESTS_PER_S;
-
     use super::*;
+    use crate::DEFAULT_ADMIN_REQUESTS_PER_S;
 
     fn at_ms(ms: u64) -> Mono {
         Mono::ZERO + Duration::from_millis(ms)

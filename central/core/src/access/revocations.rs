@@ -310,5 +310,5 @@ fn issuers(current: &Catalog, own: &Issuer, wanted: &Issuer) -> Vec<CatalogObjec
         ..wanted.clone()
     };
     let denying = Issuer { deny: Arc::clone(&wanted.deny), ..own.clone() };
-    [trusted, denying].map(|issuer| CatalogObject::Issuer(issuer)).into()
+    [trusted, denying].map(CatalogObject::Issuer).into()
 }

@@ -228,7 +228,7 @@ mod tests {
             source: None,
             is_link,
             expires: at(1_000 + number),
-            source_expires: None.into(),
+            source_expires: None,
         }
     }
 
@@ -262,10 +262,8 @@ mod tests {
     #[test]
     fn a_session_ends_when_the_credential_that_made_its_link_expires() {
         let mut sessions = ConsoleSessions::default();
-        let link = ConsoleCredential {
-            source_expires: Some(at(5_000)).into(),
-            ..credential(0, operator("ann"), true)
-        };
+        let link =
+            ConsoleCredential { source_expires: Some(at(5_000)), ..credential(0, operator("ann"), true) };
         sessions.apply(at(1), &ConsoleCommand::Add(hash(0), Box::new(link)));
         sessions.apply(at(1), &redeem(0, 10));
         assert_eq!([4_999, 5_000].map(|now| sessions.get(&hash(10), at(now)).is_some()), [true, false]);

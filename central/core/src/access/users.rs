@@ -99,7 +99,7 @@ impl Principal {
     /// The user with this issuer and subject, of whom nothing else is known.
     pub(crate) fn bare_user((issuer, subject): (&str, &str)) -> Option<Self> {
         let issuer = issuer.parse().ok()?;
-        Some(Self::User { issuer, subject: subject.to_owned(), groups: Vec::new(), profile: None.into() })
+        Some(Self::User { issuer, subject: subject.to_owned(), groups: Vec::new(), profile: None })
     }
 
     /// The user as central remembers it: without a warning, and with at most [`MAX_GROUPS`], the bound ones first.
@@ -179,7 +179,7 @@ mod tests {
             jwt::verify(signed.as_bytes(), [&issuer], jwt::Purpose::SignIn, WallMs::default()).unwrap();
         let user = Principal::of_token(&token, &Catalog::default()).unwrap();
         assert_eq!(user.display_name().as_deref(), Some("A"));
-        let actor = AuditActor { display_name: user.display_name().into(), ..AuditActor::default() };
+        let actor = AuditActor { display_name: user.display_name(), ..AuditActor::default() };
         assert_eq!(json!(actor).as_object().unwrap().len(), 5);
         let stored = (user, actor);
         let bytes = wire::codec::encode(&stored).unwrap();

@@ -303,7 +303,7 @@ fn removed_names<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iterator<Item =
         .chain(removed(&old.apps, &new.apps).map(|(tenant, app)| ObjectId::App(tenant, app)))
         .chain(removed(&old.keys, &new.keys).map(ObjectId::Key))
         .chain(removed(&old.providers, &new.providers).map(ObjectId::Provider))
-        .chain(removed(&old.issuers, &new.issuers).map(|name| ObjectId::Issuer(name.into())))
+        .chain(removed(&old.issuers, &new.issuers).map(ObjectId::Issuer))
         .chain(callable.chain(aliases).map(ObjectId::Model))
 }
 

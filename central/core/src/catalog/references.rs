@@ -106,8 +106,8 @@ fn of_content_policy(object: &CatalogObject) -> Vec<ObjectId> {
         }
         _other => return Vec::new(),
     };
-    let guardrails = guardrails.into_iter().map(|name| ObjectId::Guardrail(name.clone().into()));
-    guardrails.chain(prompts.iter().map(|prompt| ObjectId::Prompt(prompt.name.clone().into()))).collect()
+    let guardrails = guardrails.into_iter().map(|name| ObjectId::Guardrail(name.clone()));
+    guardrails.chain(prompts.iter().map(|prompt| ObjectId::Prompt(prompt.name.clone()))).collect()
 }
 
 fn of_audience(object: &CatalogObject) -> impl Iterator<Item = ObjectId> {
@@ -136,7 +136,7 @@ pub(super) fn of_tenant(tenant: &Tenant) -> Vec<ObjectId> {
 pub(super) fn of_app(app: &App) -> Vec<ObjectId> {
     let mut ids = vec![ObjectId::Tenant(app.tenant.clone())];
     if let Some(terms) = &app.personal_keys {
-        ids.push(ObjectId::Issuer(terms.issuer.clone().into()));
+        ids.push(ObjectId::Issuer(terms.issuer.clone()));
         ids.extend(terms.models.iter().cloned().map(ObjectId::Model));
     }
     ids
@@ -160,7 +160,7 @@ pub(super) fn of_issuer(issuer: &Issuer) -> Vec<ObjectId> {
 }
 
 pub(super) fn of_role_binding(binding: &RoleBinding) -> Vec<ObjectId> {
-    let issuer = binding.issuer.iter().map(|name| ObjectId::Issuer(name.clone().into()));
+    let issuer = binding.issuer.iter().map(|name| ObjectId::Issuer(name.clone()));
     binding.tenant.iter().cloned().map(ObjectId::Tenant).chain(issuer).collect()
 }
 

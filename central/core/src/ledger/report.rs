@@ -168,7 +168,7 @@ impl Ledger {
             )
         };
         let rows = rows.iter().map(row).collect();
-        let transfers = self.edges.get(&edge).map_or(0, |of| of.transfers(incarnation)).into();
+        let transfers = self.edges.get(&edge).map_or(0, |of| of.transfers(incarnation));
         (edge, CreditGrants { era: self.era, incarnation, rows, transfers })
     }
 }

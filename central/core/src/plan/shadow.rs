@@ -10,7 +10,7 @@ pub(super) fn warnings(object: &CatalogObject, next: &Catalog) -> Vec<String> {
         _other => None,
     };
     let Some(model) = settings.map(|settings| &settings.model) else { return Vec::new() };
-    let scope = BudgetScope::Shadow(model.clone().into());
+    let scope = BudgetScope::Shadow(model.clone());
     let unpaid = next.budgets.values().all(|budget| budget.scope != scope).then(|| {
         format!("its shadow gets no copies, because nothing pays for them: add a budget with `model: {model}` and `shadow: true`")
     });
@@ -39,7 +39,7 @@ pub(super) fn stopped_by(id: &ObjectId, current: &Catalog, next: &Catalog) -> Op
             let is_last = matches!(scope, BudgetScope::Shadow(_))
                 && next.budgets.values().all(|budget| budget.scope != *scope);
             let mut models = is_last.then(shadows)?.map(|settings| &settings.model);
-            let model = models.find(|model| BudgetScope::Shadow((*model).clone().into()) == *scope)?;
+            let model = models.find(|model| BudgetScope::Shadow((*model).clone()) == *scope)?;
             Some(format!("stops the shadow traffic to {model}, because nothing pays for it any more"))
         }
         _other => None,

@@ -388,7 +388,7 @@ impl ReplicatedState {
             forward: Arc::new(forward.clone()),
             back: next.changes_to(&self.catalog),
             kind: Default::default(),
-            replaced_urls: replaced_urls,
+            replaced_urls,
         };
         self.history.push(record, self.level());
         self.revoked = self.remembered(&next);

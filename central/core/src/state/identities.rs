@@ -121,10 +121,9 @@ impl ReplicatedState {
             self.registry.edges.remove(name);
         }
         if replaces {
-            self.identities.revoked.insert(
-                (role, name.clone()),
-                RevokedIdentity { at, readmitted: Some(issued), until: None.into() },
-            );
+            self.identities
+                .revoked
+                .insert((role, name.clone()), RevokedIdentity { at, readmitted: Some(issued), until: None });
         }
         self.identities.tokens.insert(hash, token);
         Ok(replaces)
@@ -226,7 +225,7 @@ impl ReplicatedState {
         self.identities.check_revocation_limit(role, name)?;
         self.identities
             .revoked
-            .insert((role, name.clone()), RevokedIdentity { at, readmitted: None, until: None.into() });
+            .insert((role, name.clone()), RevokedIdentity { at, readmitted: None, until: None });
         if let Some(edge) = self.registry.edges.get_mut(name).filter(|_edge| role == Role::Edge) {
             edge.left = true;
         }

@@ -180,8 +180,7 @@ impl ReplicatedState {
             let edges = nodes.iter().filter(|(role, _name)| *role == Role::Edge).map(|(_role, name)| name);
             let running = edges.filter(|name| self.registry.edges.get(*name).is_some_and(|edge| !edge.left));
             let running_edges = running.cloned().collect_set();
-            let removal =
-                Removal { nodes, running_edges, region: None, drained_at: now.at, objects: None.into() };
+            let removal = Removal { nodes, running_edges, region: None, drained_at: now.at, objects: None };
             self.registry.removals.insert(format!("machine {machine}"), removal);
         }
     }
@@ -197,7 +196,7 @@ impl ReplicatedState {
                 joined.is_some() && self.identities.revoked.get(&node).is_none_or(|one| one.until.is_some());
             let issuer = self.identities.issuer.as_ref().filter(|_issuer| is_signed);
             let until = issuer.map(|(terms, _key)| from.plus(Duration::from_secs(terms.validity_s.into())));
-            let revoked = RevokedIdentity { at: now.at, readmitted: Some(from), until: until.into() };
+            let revoked = RevokedIdentity { at: now.at, readmitted: Some(from), until };
             self.identities.revoked.insert(node, revoked);
             self.nodes_changed(now, effects);
         }
@@ -221,7 +220,7 @@ impl ReplicatedState {
                 running_edges: BTreeSet::new(),
                 region: None,
                 drained_at: at,
-                objects: None.into(),
+                objects: None,
             };
             self.registry.removals.insert(format!("machine {name}"), removal);
         }

@@ -73,7 +73,7 @@ impl ReplicatedState {
         self.sources.operators.remove(name);
         let is_new = self.identities.revocation(Role::Operator, name).is_none();
         if is_new {
-            let revoked = RevokedIdentity { at, readmitted: None, until: None.into() };
+            let revoked = RevokedIdentity { at, readmitted: None, until: None };
             self.identities.revoked.insert((Role::Operator, name.clone()), revoked);
         }
         is_new

@@ -50,8 +50,8 @@ impl ReplicatedState {
     pub fn edge_directory(&self) -> NodeDirectory {
         let removals = self.registry.removals.values().filter(|_one| self.supports(Feature::ObjectRetention));
         let edges = removals.flat_map(|one| &one.nodes).filter(|(role, _name)| *role == Role::Edge);
-        let leaving = edges.map(|(_role, name)| name.clone()).collect_set().into();
-        NodeDirectory { leaving, absent: self.absent_regions().into(), ..self.identities.directory() }
+        let leaving = edges.map(|(_role, name)| name.clone()).collect_set();
+        NodeDirectory { leaving, absent: self.absent_regions(), ..self.identities.directory() }
     }
 
     /// The regions with an edge that may return, and that has failed or has left no other to serve its objects.
@@ -96,7 +96,7 @@ impl ReplicatedState {
             if let Some(revoked) =
                 self.identities.revoked.get_mut(node).filter(|one| one.readmitted.is_none())
             {
-                *revoked = RevokedIdentity { at, readmitted: Some(at), until: None.into() };
+                *revoked = RevokedIdentity { at, readmitted: Some(at), until: None };
             }
         }
     }

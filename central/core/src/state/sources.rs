@@ -201,7 +201,7 @@ impl ReplicatedState {
     pub(super) fn is_admin(&self, source: &str, at: WallMs) -> bool {
         let principal = match source.split_once(':') {
             None => source.parse().ok().map(|name| self.certificate_holder(&name)),
-            Some(("member", name)) => name.parse().ok().map(|name| Principal::Member(name)),
+            Some(("member", name)) => name.parse().ok().map(Principal::Member),
             Some(("token", name)) => {
                 let mut tokens = self.admin_tokens.listed(at).map(|(_hash, token)| token);
                 let token = tokens.find(|token| token.is_valid(at) && token.identity.name.as_str() == name);

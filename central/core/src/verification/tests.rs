@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Epoch, KeyHash, Only, Revision};
+use base::{Epoch, KeyHash, Revision};
 use wire::verification::CheckKind;
 
 use super::*;

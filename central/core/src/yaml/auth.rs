@@ -129,12 +129,12 @@ fn settings_of(fields: &mut FieldReader<'_, '_>, scheme: &AuthSchemeName) -> Opt
         AuthSchemeName::AwsIdentity => {
             let region = fields.required("region", token);
             let service = fields.or("service", token, "bedrock".to_owned());
-            Auth::Identity(CloudIdentity::Aws(Sigv4 { region: region?, service: service? }).into())
+            Auth::Identity(CloudIdentity::Aws(Sigv4 { region: region?, service: service? }))
         }
-        AuthSchemeName::GoogleIdentity => Auth::Identity(CloudIdentity::Google.into()),
+        AuthSchemeName::GoogleIdentity => Auth::Identity(CloudIdentity::Google),
         AuthSchemeName::AzureIdentity => {
             let scope = fields.or("scope", azure_scope, AZURE_SCOPE.to_owned())?;
-            Auth::Identity(CloudIdentity::Azure { scope }.into())
+            Auth::Identity(CloudIdentity::Azure { scope })
         }
     })
 }
@@ -191,14 +191,14 @@ pub(super) fn to_json(auth: &Auth) -> Json {
     let (scheme, mut exported) = match auth {
         Auth::Dialect => return Json::Null,
         Auth::Bearer => ("bearer", json!({})),
-        Auth::Client(_) => ("client", json!({})),
+        Auth::Client(()) => ("client", json!({})),
         Auth::Header { name, prefix } => ("header", json!({"name": name, "prefix": public_json(prefix)})),
         Auth::Query { name } => ("query", json!({"name": name})),
         Auth::Oauth2(scheme) => ("oauth2", json!(scheme)),
         Auth::Hmac(scheme) => ("hmac", json!(scheme)),
         Auth::Sigv4(scheme) => ("sigv4", json!(scheme)),
         Auth::Jwt(scheme) => ("jwt", json!(scheme)),
-        Auth::Identity(identity) => match &*identity {
+        Auth::Identity(identity) => match identity {
             CloudIdentity::Aws(scheme) => ("aws_identity", json!(scheme)),
             CloudIdentity::Google => ("google_identity", json!({})),
             CloudIdentity::Azure { scope } => ("azure_identity", json!({"scope": scope})),

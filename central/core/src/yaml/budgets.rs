@@ -185,7 +185,7 @@ fn scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
     let shadow = fields.or("shadow", flag, false);
     let scope = match (call_scope(fields)?, shadow?) {
         (scope, false) => scope,
-        (BudgetScope::Model(None, model), true) => BudgetScope::Shadow(model.into()),
+        (BudgetScope::Model(None, model), true) => BudgetScope::Shadow(model),
         (_other, true) => {
             fields
                 .invalid("shadow", "pays for the copies that one model gets; set `model` and no other scope");
@@ -222,7 +222,7 @@ fn call_scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
             fields.invalid(if mesh { "mesh" } else { "tenant_label" }, message);
             return None;
         }
-        return Some(BudgetScope::Tenants(label.pop_first().into()));
+        return Some(BudgetScope::Tenants(label.pop_first()));
     }
     if each {
         return match (tenant?, app?, key?, scenario?, model?, provider?) {
@@ -239,7 +239,7 @@ fn call_scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
     match (tenant?, app?, key?, scenario?, model?, provider?) {
         (Some(tenant), None, None, None, None, None) => Some(BudgetScope::Tenant(tenant)),
         (Some(tenant), Some(app), None, None, None, None) => Some(BudgetScope::App(tenant, app)),
-        (None, None, Some(key), None, Some(model), None) => Some(BudgetScope::KeyModel((key, model).into())),
+        (None, None, Some(key), None, Some(model), None) => Some(BudgetScope::KeyModel((key, model))),
         (None, None, Some(key), None, None, None) => Some(BudgetScope::Key(key)),
         (Some(tenant), None, None, Some(scenario), None, None) => {
             Some(BudgetScope::Scenario(tenant, scenario))

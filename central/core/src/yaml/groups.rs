@@ -96,7 +96,7 @@ pub(super) fn read(
         );
     }
     let learning =
-        super::learning::read(fields, emphasis != Some(None), members.as_ref().map_or(0, Vec::len))?.into();
+        super::learning::read(fields, emphasis != Some(None), members.as_ref().map_or(0, Vec::len))?;
     let weights =
         ratings.iter().filter(|_| is_weighted).map(|(model, rating)| (model.clone(), rating.weight));
     let policy = GroupPolicy { selection: selection?, weights: weights.collect_map(), audience: audience? };
@@ -104,7 +104,7 @@ pub(super) fn read(
         name: name?,
         models: members?.into_iter().map(|(model, _)| model).collect(),
         scoring: emphasis?.map(|score_weights| Arc::new(GroupScoring { score_weights, ratings, learning })),
-        policy: Arc::new(policy).into(),
+        policy: Arc::new(policy),
     }))
 }
 

@@ -102,7 +102,7 @@ pub(super) fn read(
         response: stages.contains(&Stage::Response),
         mode: mode?,
         kind: kind?,
-        options: options.into(),
+        options,
     }))
 }
 

@@ -157,7 +157,7 @@ section! {
     default_parameters: custom(
         MapOf(&ANY),
         super::listing::default_parameters(fields),
-        |all| map_json(&all, |value| template_json(value))
+        |all| map_json(all, |value| template_json(value))
     );
     rollouts: computed(Some(Vec::new()));
 }

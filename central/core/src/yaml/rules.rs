@@ -192,8 +192,8 @@ impl RuleReader<'_> {
             max_cost: max_cost?,
             min_quality: min_quality?,
             rules: rules?,
-            target_parameters: target_parameters.into(),
-            exceptions: exceptions?.unwrap_or_default().into(),
+            target_parameters,
+            exceptions: exceptions?.unwrap_or_default(),
         };
         if rule.targets.is_empty() && !rule.exceptions.is_empty() {
             fields

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{Epoch, KeyHash, Only, Revision, WallMs};
+use base::{Epoch, KeyHash, Revision, WallMs};
 use central_core::catalog::limits::{CatalogSizeError, MAX_SIZE, check_size};
 use central_core::catalog::{IndexedCatalog, check};
 use central_core::yaml::{self, SourceFile};

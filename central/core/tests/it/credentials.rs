@@ -13,7 +13,7 @@ fn a_replica_keeps_its_credential_at_its_origin_and_needs_it_again_at_another() 
     let mut mesh = Mesh::default();
     mesh.apply(&replica("http://a:8000", ", credential: sk-canary")).unwrap();
     mesh.apply(&replica("http://A:8000/other/path", "")).unwrap();
-    assert!(*mesh.catalog.models["m"].replicas[0].authenticated);
+    assert!(mesh.catalog.models["m"].replicas[0].authenticated);
     for url in ["http://b:8000", "http://a:8001", "https://a:8000"] {
         let refused = mesh.apply(&replica(url, "")).unwrap_err();
         assert!(refused.contains("replicas[0].credential"), "{url}: {refused}");

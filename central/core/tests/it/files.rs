@@ -351,12 +351,11 @@ fn a_price(amount: u64, number: u32, flag: bool) -> Price {
         image: NanoUsd((number % 3).into()),
         second: NanoUsd((number % 4).into()),
         call: NanoUsd((number % 5).into()),
-        cache_write_1h: kind(7).into(),
+        cache_write_1h: kind(7),
         media: base::MediaInput { image_input: 9, video_input: 10, cached_audio: 11, cached_image: 12 }
-            .map(kind)
-            .into(),
-        image_output: kind(8).into(),
-        web_search: kind(9).into(),
+            .map(kind),
+        image_output: kind(8),
+        web_search: kind(9),
     };
     let longer = Rates { cached_input: Some(NanoUsd(7)), call: NanoUsd(9), ..rates };
     let tiers = vec![LongInputTier { above: Tokens(number.into()), rates: longer }];
@@ -641,7 +640,7 @@ fn a_replica_from_dns_needs_a_host_name_and_room_for_its_addresses() {
   {name: other, region: eu, url: 'http://b'}]}]";
     let none = Catalog::default();
     let catalog = applied(&none, text);
-    assert_eq!(*catalog.models.get("m").unwrap().serving.on_demand, Some(true));
+    assert_eq!(catalog.models.get("m").unwrap().serving.on_demand, Some(true));
     assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
     for (right, wrong, told) in [
         ("svc", "192.0.2.1", "needs a DNS name"),

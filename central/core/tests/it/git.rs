@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
-use base::{Epoch, KeyHash, Only, Revision, WallMs};
+use base::{Epoch, KeyHash, Revision, WallMs};
 use central_core::catalog::rename::RegionRename;
 use central_core::plan::revert::{self, RollbackScope};
 use central_core::plan::{PlanContext, ResolvedChange, minimal, resolve};
@@ -90,7 +90,7 @@ impl Mesh {
 
     fn apply(&mut self, text: &str, prune: bool) {
         let planned = self.plan(text, prune);
-        let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None.into() };
+        let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None };
         let credentials = planned.credentials.into_iter().map(|one| (one.of, sealed.clone())).collect();
         let change = CatalogChange { credentials, ..self.change(planned.changes) };
         let reply = self.run(Command::ChangeCatalog(change));

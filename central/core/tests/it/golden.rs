@@ -76,13 +76,13 @@ fn commands() -> Vec<Command> {
     let region = "eu".parse().unwrap();
     let node = NodeAddr { name: "c1".parse().unwrap(), role: Role::Central, region, mesh };
     let incarnation = Incarnation(3);
-    let sealed = SealedSecret { key: 1, nonce: [9; 12], ciphertext: vec![1, 2], vault: None.into() };
+    let sealed = SealedSecret { key: 1, nonce: [9; 12], ciphertext: vec![1, 2], vault: None };
     vec![
         Command::Register(Registration {
             edge: edge.clone(),
             region: "eu".parse().unwrap(),
             hello,
-            issued: None.into(),
+            issued: None,
         }),
         Command::Reports(vec![(edge.clone(), CreditReport { era: Era(0), incarnation, rows: vec![] })]),
         Command::Receipts {

@@ -396,7 +396,7 @@ fn the_last_use_follows_receipts_by_the_minute_and_ends_with_the_key() {
     let name: Name = "a".parse().unwrap();
     let region = "eu".parse().unwrap();
     let hello = mesh.hello();
-    mesh.run(Command::Register(Registration { edge: edge.clone(), region, hello, issued: None.into() }));
+    mesh.run(Command::Register(Registration { edge: edge.clone(), region, hello, issued: None }));
     for (first, (at, expected)) in (0..).zip([(1_000, 1_000), (60_999, 1_000), (61_000, 61_000), (5, 61_000)])
     {
         let blank =

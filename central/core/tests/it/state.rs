@@ -145,7 +145,7 @@ fn registration(boot: u64) -> Command {
         edge: "e1".parse().unwrap(),
         region: "eu".parse().unwrap(),
         hello,
-        issued: None.into(),
+        issued: None,
     })
 }
 
@@ -301,11 +301,11 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         default_prices: Default::default(),
         profile: Default::default(),
         network: Default::default(),
-        direct: Vec::new().into(),
+        direct: Vec::new(),
         policy: Default::default(),
     };
     let of = CredentialId::of_provider(name.clone(), "default".parse().unwrap());
-    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3], vault: None.into() };
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3], vault: None };
     let stray = log.apply(Command::ChangeCatalog(CatalogChange {
         base: Epoch(0),
         changes: vec![],
@@ -333,7 +333,7 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
 fn a_refresh_replaces_only_the_version_that_it_was_read_for() {
     let mut log = Log::new();
     let of = CredentialId::of_provider("p".parse().unwrap(), "default".parse().unwrap());
-    let version = |n| SealedSecret { key: 1, nonce: [n; 12], ciphertext: vec![n], vault: None.into() };
+    let version = |n| SealedSecret { key: 1, nonce: [n; 12], ciphertext: vec![n], vault: None };
     log.apply(Command::ChangeCatalog(CatalogChange {
         base: Epoch(0),
         changes: changes_of("providers: [{name: p, base_url: 'https://p'}]"),
@@ -396,12 +396,12 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
             default_prices: Default::default(),
             profile: Default::default(),
             network: Default::default(),
-            direct: Vec::new().into(),
+            direct: Vec::new(),
             policy: Default::default(),
         }))
     };
     let of = |key: &str| CredentialId::of_provider(name.clone(), key.parse().unwrap());
-    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None.into() };
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None };
     let put = |log: &mut Log, keys: &[&str], given: &[&str]| {
         let credentials = given.iter().map(|key| (of(key), sealed.clone())).collect();
         let base = log.state.epoch();

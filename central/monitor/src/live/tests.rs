@@ -344,8 +344,8 @@ pub(crate) fn report(mesh: &MeshSnapshot, edge: &str) -> EdgeObservations {
             PoolObservations { load, ..PoolObservations::default() },
         )]
         .into(),
-        targets: Some(wire::regions::TargetReport::default()).into(),
-        traffic: Some(TrafficReport { span_ms: 1_000, rows, is_truncated: false }).into(),
+        targets: Some(wire::regions::TargetReport::default()),
+        traffic: Some(TrafficReport { span_ms: 1_000, rows, is_truncated: false }),
         ..EdgeObservations::default()
     }
 }

@@ -192,7 +192,7 @@ fn a_disk_that_costs_the_majority_is_the_cause() {
 fn a_full_disk_is_one_problem_of_its_machine() {
     let mut mesh = mesh_without(&[]);
     let disk = Some(DiskOutlook { size_bytes: 9, free_bytes: 0, full_in_s: Some(0) });
-    check(&mut mesh).edges.insert(name("us-1"), EdgeHealth { disk: disk.into(), ..EdgeHealth::default() });
+    check(&mut mesh).edges.insert(name("us-1"), EdgeHealth { disk, ..EdgeHealth::default() });
     check(&mut mesh).stores.entry(name("c2")).or_default().refusal = Some("no space".to_owned());
     assert_eq!(problems(&mesh), [(Kind::Storage, "us-1".to_owned())]);
 }

@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn a_tenants_webhook_receives_only_the_events_of_that_tenant() {
         let own = budget("window: day, limit: 100");
-        let shared = Budget { scope: wire::catalog::BudgetScope::Tenants(None.into()), ..own.clone() };
+        let shared = Budget { scope: wire::catalog::BudgetScope::Tenants(None), ..own.clone() };
         let used =
             Utilization { account: own.id, window: WindowId(0), spent: own.limit, capacity: own.limit };
         let recorded = SharedMap::new();

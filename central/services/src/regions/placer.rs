@@ -258,11 +258,8 @@ mod tests {
             let report =
                 EdgeReport { span_ms: 1_000, work: [(ClassId(0), 20_000)].into(), ..EdgeReport::default() };
             let digest = EdgeObservations {
-                pools: [(
-                    PoolId(0),
-                    PoolObservations { report, speed: speed.into(), ..PoolObservations::default() },
-                )]
-                .into(),
+                pools: [(PoolId(0), PoolObservations { report, speed, ..PoolObservations::default() })]
+                    .into(),
                 rtts_us: [(Site::default(), 0)].into(),
                 fleet: Some(Fleet { nodes: vec![8], gpu_gb: 80, cost_percent: 100, ..Fleet::default() }),
                 ..EdgeObservations::default()

@@ -54,7 +54,7 @@ impl RegionScheduler {
     ) -> Result<Epoch, RegistrationRefusal> {
         let (action, command) = match request {
             RegistrationRequest::Add { model, token, mut replica, credential } => {
-                (replica.region, replica.authenticated) = (edge.region.clone(), credential.is_some().into());
+                (replica.region, replica.authenticated) = (edge.region.clone(), credential.is_some());
                 let of = CredentialId::of_replica(&model, &replica);
                 let sealed = credential.map(|secret| self.seal_credential(&of, &secret)).transpose();
                 (

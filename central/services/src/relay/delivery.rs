@@ -63,7 +63,7 @@ impl RegionCredentials {
             if let Some(of) = CredentialId::used_by_placement(model) {
                 let issued = issue(of, "");
                 for region in with_gpus.iter().filter(|region| may_have_placed_replica(model, region)) {
-                    all.insert(region, UpstreamId::Placement(model.name.clone().into()), issued.clone());
+                    all.insert(region, UpstreamId::Placement(model.name.clone()), issued.clone());
                 }
             }
             for replica in
@@ -164,7 +164,7 @@ mod tests {
         let mut catalog = Catalog::default();
         let parsed = yaml::read(&[file], &catalog, &BTreeSet::new(), &|_| base::KeyHash([0; 32])).unwrap();
         parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
-        let secret = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None.into() };
+        let secret = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None };
         let sealed = BTreeMap::from([(CredentialId::of_placement(&"m".parse().unwrap()), secret)]);
         let with_gpus: [RegionName; 3] = ["eu", "us", "ap"].map(|name| name.parse().unwrap());
 

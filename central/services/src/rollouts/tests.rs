@@ -55,19 +55,11 @@ impl Log {
         log.apply(Command::RaiseLevel { to: 2 });
         let build = String::new();
         let mesh = ([127, 0, 0, 1], 1).into();
-        let hello = Hello {
-            level: 2,
-            build,
-            boot: 1,
-            resume: None,
-            last: None,
-            mesh,
-            have: None,
-            progress: None.into(),
-        };
+        let hello =
+            Hello { level: 2, build, boot: 1, resume: None, last: None, mesh, have: None, progress: None };
         let edge = "edge".parse().unwrap();
         let region = "eu".parse().unwrap();
-        log.apply(Command::Register(Registration { edge, region, hello, issued: None.into() }));
+        log.apply(Command::Register(Registration { edge, region, hello, issued: None }));
         log.apply_files(&files(&[OLD, NEW], "old"));
         log
     }

@@ -145,7 +145,7 @@ impl EdgeSessions {
         let issued = certificate.and_then(|der| mesh::pki::describe(&der).ok()).map(|info| info.issued());
         let edge = session.edge.clone();
         let region = connection.peer().region.clone();
-        let registration = Registration { edge, region, hello, issued: issued.into() };
+        let registration = Registration { edge, region, hello, issued };
         let mut reading = std::pin::pin!(read(session, receiver));
         // If the edge disconnects before it is registered, cancel the proposal: a late one would supersede the edge's
         // next process.

@@ -1,12 +1,11 @@
 //! Tests a node's usage store as fed by its log.
 
-use base::{Amount, Incarnation, Name, NanoUsd, NodeId, Role, Tokens};
-use central_consensus::ConsensusOptions;
-use central_core::{Command, CommandReply, Registration, ReplicatedState, StateEffect};
-use mesh::{MeshEndpoint, NodeCredentials, NodeIdentity, pki};
+use base::{Amount, Incarnation, Name, NanoUsd, Tokens};
+use central_core::{Command, CommandReply, Registration, StateEffect};
+use mesh::{MeshEndpoint, NodeCredentials};
 use tempfile::TempDir;
 use usage_store::{ReceiptTotal, RevisionRange, UsageQuery};
-use wire::control::{Hello, NodeAddr};
+use wire::control::Hello;
 use wire::ledger::{Receipt, ReceiptBatch};
 
 use super::*;
@@ -129,7 +128,7 @@ async fn a_failing_store_admits_nothing_and_its_queue_survives_a_snapshot_and_a_
 
 #[tokio::test]
 async fn a_store_above_its_limit_deletes_its_oldest_receipts_and_keeps_their_totals() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let limit = 700_000;
     let (consensus, _usage, _writing) = one.start().await;
     let retention = UsageRetention { max_bytes: Some(limit), ..UsageRetention::default() };
@@ -150,7 +149,7 @@ async fn a_store_above_its_limit_deletes_its_oldest_receipts_and_keeps_their_tot
 
 #[tokio::test]
 async fn a_lost_gap_fails_only_queries_of_its_period_until_it_is_accepted() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, _usage, _writing) = one.start().await;
     let (usage, into, _writer) = UsageService::start(&one.host, one.dir.path(), UsageRetention::default());
     into.skip_to(Revision(4));
@@ -170,7 +169,7 @@ async fn a_lost_gap_fails_only_queries_of_its_period_until_it_is_accepted() {
 
 #[tokio::test]
 async fn damage_that_a_reader_finds_rebuilds_the_only_store_from_the_old_file() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     let credentials = NodeCredentials::load(&one.host, one.dir.path()).await.unwrap();
     let links = PeerLinks::new(MeshEndpoint::bind(&one.host, LOOPBACK, credentials).unwrap());
@@ -186,7 +185,7 @@ async fn damage_that_a_reader_finds_rebuilds_the_only_store_from_the_old_file() 
 
 #[tokio::test]
 async fn the_leader_restores_the_order_of_receipts_that_overtake_each_other() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, _usage, _writing) = one.start().await;
     let name = edge();
     let incarnation = register(&consensus, &edge()).await;
@@ -222,19 +221,9 @@ pub(crate) struct SingleNode {
 }
 
 impl SingleNode {
-    pub(crate) async fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let host = Host::real();
         let dir = tempfile::tempdir().unwrap();
-        let day = Duration::from_secs(24 * 3_600);
-        let authority = pki::create_authority(&host, &"test".parse().unwrap(), day).unwrap();
-        let who: NodeIdentity = "portolan://test/central/eu/c1".parse().unwrap();
-        let issued = pki::issue(&host, &authority, &who, day).unwrap();
-        let files =
-            [("node.pem", issued.certificate), ("node.key", issued.key), ("ca.pem", authority.certificate)];
-        for (file, text) in files {
-            let path = dir.path().join(file);
-            runtime::write_atomic(host.disk().as_ref(), &path, text.into()).await.unwrap();
-        }
         Self { host, dir }
     }
 
@@ -242,27 +231,9 @@ impl SingleNode {
     pub(crate) async fn start(&self) -> (Consensus, UsageService, AbortOnDrop<()>) {
         let data = self.dir.path().join("data");
         self.host.disk().create_dir_all(&data).await.unwrap();
-        let credentials = NodeCredentials::load(&self.host, self.dir.path()).await.unwrap();
-        let endpoint = MeshEndpoint::bind(&self.host, LOOPBACK, credentials).unwrap();
         let (usage, feed, writing) = UsageService::start(&self.host, &data, UsageRetention::default());
-        let addr = NodeAddr {
-            name: "c1".parse().unwrap(),
-            role: Role::Central,
-            region: "eu".parse().unwrap(),
-            mesh: endpoint.local_addr().unwrap(),
-        };
-        let options = ConsensusOptions {
-            id: NodeId(1),
-            dir: data,
-            initial_members: [(NodeId(1), addr)].into(),
-            request_timeout: Duration::from_secs(10),
-            feed,
-        };
-        let (consensus, mut events) =
-            Box::pin(Consensus::start(&self.host, options, &endpoint, ReplicatedState::default()))
-                .await
-                .unwrap();
-        drop(self.host.spawn("events", async move { while events.recv().await.is_some() {} }));
+        let consensus =
+            central_consensus::testing::single_member(&self.host, self.dir.path(), feed).await.unwrap();
         (consensus, usage, writing)
     }
 }
@@ -278,7 +249,7 @@ pub(super) async fn register(consensus: &Consensus, edge: &Name) -> Incarnation 
         have: None,
         progress: None,
     };
-    let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello, issued: None.into() };
+    let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello, issued: None };
     match consensus.propose(Command::Register(who)).await.unwrap() {
         CommandReply::Registered(incarnation) => incarnation,
         other => panic!("{other:?}"),
@@ -297,7 +268,7 @@ pub(super) async fn bill(consensus: Consensus, edge: Name, batches: u64, batch_s
 
 #[tokio::test]
 async fn an_answer_holds_what_was_acknowledged_and_equals_the_state() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     bill(consensus.clone(), edge(), 50, 10).await;
     let question = UsageQuery::default();

@@ -58,7 +58,7 @@ impl UsageRow {
             cached_input,
             output,
             cost,
-            saved: saved,
+            saved,
             prompt_cache_saved: (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed(),
         }
     }

@@ -223,6 +223,9 @@ mod tests {
         };
         assert_eq!(dialled("eu", &[]), ["replica first", "provider p"]);
         assert_eq!(dialled("us", &[]), ["replica second", "provider p"]);
-        assert_eq!(dialled("", &[problems::tests::item("critical", "provider_failing")]), ["replica second"]);
+        assert_eq!(
+            dialled("", &[super::super::findings::tests::item("critical", "provider_failing")]),
+            ["replica second"]
+        );
     }
 }

@@ -170,7 +170,7 @@ impl Findings {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     #[test]
@@ -186,9 +186,18 @@ mod tests {
         ] {
             let mut findings = Findings::default();
             findings.ok(Area::Ports, "the port is free");
-            findings.prepend(vec![problems::tests::item(severity, kind)]);
+            findings.prepend(vec![item(severity, kind)]);
             assert_eq!(findings.rows[0].message, "It fails.");
             assert_eq!(findings.problems(), expected, "{severity} {kind}");
         }
+    }
+
+    /// An item with only its required fields.
+    pub(crate) fn item(severity: &str, kind: &str) -> AttentionItem {
+        let item = serde_json::json!({
+            "severity": severity, "kind": kind, "subject": "p", "message": "It fails.", "fix": "Wait.",
+            "command": "portolan regions list", "age_ms": 0,
+        });
+        serde_json::from_value(item).unwrap()
     }
 }

@@ -329,7 +329,7 @@ mod tests {
     #[derive(clap::Parser)]
     struct Line {
         #[command(flatten)]
-        serve: commands::args::Serve,
+        serve: Serve,
     }
 
     #[test]
@@ -346,7 +346,7 @@ mod tests {
             "{node}id = 1\nseal_keys = 's'\nadmin.listen = '127.0.0.1:2'\n{}",
             acme.central_settings()
         );
-        let central = central::config::CentralConfig::parse("", &text).unwrap().acme.unwrap();
+        let central = CentralConfig::parse("", &text).unwrap().acme.unwrap();
         assert_eq!(Vec::from_iter(&central.certificates["serve"].request.domains), ["a.test", "b.test"]);
         let text =
             format!("{node}central = ['a:1']\n[[ingress]]\nlisten = '0.0.0.0:443'\n{}", acme.edge_settings());

@@ -79,11 +79,11 @@ pub fn details(item: &AttentionItem) -> Vec<String> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
     /// An item with only its required fields.
-    pub(crate) fn item(severity: &str, kind: &str) -> AttentionItem {
+    fn item(severity: &str, kind: &str) -> AttentionItem {
         let item = serde_json::json!({
             "severity": severity, "kind": kind, "subject": "p", "message": "It fails.", "fix": "Wait.",
             "command": "portolan regions list", "age_ms": 0,

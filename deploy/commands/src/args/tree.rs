@@ -15,6 +15,7 @@ use super::{
 };
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process parses one command")]
 pub enum Command {
     /// Run a gateway, with the providers' keys in the environment or with portolan.yaml
     Serve(Serve),
@@ -271,6 +272,7 @@ pub enum Requests {
 }
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process parses one command")]
 pub enum UsageCommand {
     /// Show receipts (per-request billing records) for one request, or all that match the filters
     Receipts(Receipts),

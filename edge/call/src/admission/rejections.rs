@@ -18,7 +18,7 @@ use crate::admission::{AdmissionError, LimitLevel};
 
 impl AdmissionError {
     /// Builds the client's error; `now` and `wall` determine the retry advice.
-    pub(crate) fn into_rejection(self, now: Mono, wall: WallMs, api: ClientApi) -> Rejection {
+    pub fn into_rejection(self, now: Mono, wall: WallMs, api: ClientApi) -> Rejection {
         self.into_rejection_with(now, wall, api, None)
     }
 
@@ -343,3 +343,6 @@ fn utc(at: WallMs) -> String {
     let second = of_day % 60;
     format!("{:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}", year + era * 400)
 }
+
+#[cfg(test)]
+mod tests;

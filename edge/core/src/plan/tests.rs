@@ -319,7 +319,7 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         requests_per_s: None,
         requests_per_min: None,
         tokens_per_min: None,
-        authenticated: false.into(),
+        authenticated: false,
         policy: Default::default(),
     };
     Model {

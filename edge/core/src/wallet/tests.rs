@@ -605,7 +605,7 @@ pub(super) fn row(budget: BudgetId, granted: u64) -> GrantRow {
 }
 
 pub(super) fn grants(row: GrantRow) -> CreditGrants {
-    CreditGrants { era: Era(0), incarnation: FIRST, rows: vec![row], transfers: 0.into() }
+    CreditGrants { era: Era(0), incarnation: FIRST, rows: vec![row], transfers: 0 }
 }
 
 /// Grants credit for a call that then does not use it.

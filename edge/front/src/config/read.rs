@@ -257,7 +257,7 @@ table! {
     concurrency "calls": or(COUNT, DEFAULT_CALLS);
     /// Streaming requests in progress.
     streams: or(COUNT, DEFAULT_CALLS);
-    scope: computed(Some(None.into()));
+    scope: computed(Some(None));
     {
         let concurrency = concurrency.map(Some);
         let streams = streams.map(Some);

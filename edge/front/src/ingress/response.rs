@@ -156,7 +156,7 @@ impl ResponseBody {
     }
 
     /// Length in bytes, when known.
-    pub fn len(&self) -> Option<usize> {
+    pub fn known_len(&self) -> Option<usize> {
         match &self.0 {
             BodyKind::Buffered(bytes) => Some(bytes.as_ref().map_or(0, Bytes::len)),
             BodyKind::BodyStream(_) | BodyKind::Grpc(_) | BodyKind::Upgrade(_) => None,
@@ -218,7 +218,7 @@ impl Body for ResponseBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.len().map_or_else(SizeHint::default, |len| SizeHint::with_exact(len as u64))
+        self.known_len().map_or_else(SizeHint::default, |len| SizeHint::with_exact(len as u64))
     }
 }
 

@@ -89,7 +89,7 @@ async fn a_result_goes_when_it_is_idle_or_its_tenant_is_deleted_or_turns_retenti
     assert!(!stays(&catalog, &[], LIFETIME));
     assert!(!stays(&catalog, &["acme".parse().unwrap()], Duration::ZERO));
     let mut tenant = catalog.tenants.get(&request.tenant).unwrap().clone();
-    Arc::make_mut(&mut tenant.policy).retain_prompts = Some(false).into();
+    Arc::make_mut(&mut tenant.policy).retain_prompts = Some(false);
     catalog.tenants.insert(request.tenant.clone(), tenant);
     assert!(!stays(&catalog, &[], Duration::ZERO));
 }

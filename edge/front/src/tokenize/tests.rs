@@ -16,7 +16,7 @@ const PROSE: &str = "the pilot walked down to the pier and counted the boats ";
 
 #[tokio::test]
 async fn a_call_is_counted_for_known_tokenizers_and_estimated_for_others() {
-    let counting = TokenCounter::new();
+    let counting = TokenCounter::default();
     let said = said(&counting, &body(PROSE)).await;
     let counted = said.counted(&model(Some("o200k_base")));
     assert_eq!(counted, whole(PROSE, Tokenizer::O200kBase.count(PROSE)));
@@ -29,7 +29,7 @@ async fn a_call_is_counted_for_known_tokenizers_and_estimated_for_others() {
 
 #[tokio::test]
 async fn of_a_conversation_only_new_and_short_texts_are_counted_and_a_short_turn_stays_inline() {
-    let counting = TokenCounter::new();
+    let counting = TokenCounter::default();
     let history = PROSE.repeat(400);
     let next = PROSE.repeat(2);
     let count = |texts: &[&str], is_inline| {
@@ -68,7 +68,7 @@ proptest! {
 
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let _entered = runtime.enter();
-        let counting = TokenCounter::new();
+        let counting = TokenCounter::default();
         let tools = json!([{"type": "function", "function": {"name": "f", "parameters": {"enum": Vec::from_iter(0..50)}}}]);
         let charge = |length: usize| {
             let prompt: String = turns[..length].iter().map(|(role, text)| format!("<|start|>{role}\n{text}<|end|>\n")).collect();
@@ -95,7 +95,7 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let _entered = runtime.enter();
-        let counting = TokenCounter::new();
+        let counting = TokenCounter::default();
         for (turns, tokenizer) in requests {
             let body = chat(&turns.iter().map(|nth| texts[*nth].as_str()).collect::<Vec<_>>());
             let input = input(&counting, Operation::Chat, &body, &tokenizer);
@@ -110,7 +110,7 @@ proptest! {
 async fn of_a_huge_call_the_first_part_is_counted_and_bytes_bound_the_rest() {
     let [first, second] =
         ["a boat ", "the pier "].map(|text| text.repeat(MAX_COUNTED_BYTES * 2 / 3 / text.len()));
-    let counting = TokenCounter::new();
+    let counting = TokenCounter::default();
     let body = chat(&[&first, &second]);
     let known = model(Some("o200k_base"));
     let once = said(&counting, &body).await;
@@ -125,7 +125,7 @@ async fn of_a_huge_call_the_first_part_is_counted_and_bytes_bound_the_rest() {
 
 #[tokio::test]
 async fn a_model_is_counted_by_the_file_that_it_names() {
-    let counting = TokenCounter::new();
+    let counting = TokenCounter::default();
     let dir = tempfile::tempdir().unwrap();
     let pinned = format!("tiny@sha256:{}", hex(TINY.as_bytes()));
     let other = format!("tiny@sha256:{}", "0".repeat(64));
@@ -148,7 +148,7 @@ async fn a_model_is_counted_by_the_file_that_it_names() {
 
 #[tokio::test]
 async fn an_embedding_is_counted_with_what_its_tokenizer_puts_around_it() {
-    let counting = TokenCounter::new();
+    let counting = TokenCounter::default();
     let dir = tempfile::tempdir().unwrap();
     put(dir.path(), "tiny.json", TINY).await;
     read(&counting, dir.path(), &["tiny"]).await;
@@ -159,7 +159,7 @@ async fn an_embedding_is_counted_with_what_its_tokenizer_puts_around_it() {
 
 #[tokio::test]
 async fn bytes_bound_what_a_tokenizer_may_rewrite_into_more() {
-    let counting = TokenCounter::new();
+    let counting = TokenCounter::default();
     let dir = tempfile::tempdir().unwrap();
     put(dir.path(), "tiny.json", TINY).await;
     read(&counting, dir.path(), &["tiny"]).await;
@@ -172,7 +172,7 @@ async fn bytes_bound_what_a_tokenizer_may_rewrite_into_more() {
 
 #[tokio::test]
 async fn a_long_text_that_ends_in_half_a_character_is_bounded_by_its_bytes() {
-    let said = said(&TokenCounter::new(), &body(&format!(r"{}\ud800", PROSE.repeat(100)))).await;
+    let said = said(&TokenCounter::default(), &body(&format!(r"{}\ud800", PROSE.repeat(100)))).await;
     assert_eq!(said.counted(&model(Some("o200k_base"))), CountedInput::default());
 }
 

@@ -40,7 +40,7 @@ impl ProviderRates {
         let mut limiters = BTreeMap::clone(&old);
         limiters.retain(|budget, _limiter| !is_removed(*budget));
         for budget in changed.iter().filter(|budget| budget.is_provider_rate()) {
-            let scope = Some(LimitScope::Mesh).into();
+            let scope = Some(LimitScope::Mesh);
             let limits = Limits { tokens_per_min: Some(budget.limit.0), scope, ..Limits::default() };
             let limiter = old.get(&budget.id).cloned().unwrap_or_else(|| {
                 let mut limiter = Limiter::new(limits);

@@ -76,8 +76,11 @@ impl ControlClient {
                     _other => retry.backoff = RECONNECT_BACKOFF.first,
                 }
             }
-            while self.options.deregister {
-                let has_bucket = self.options.has_bucket.into();
+            if !self.options.deregister {
+                return Ok(false);
+            }
+            loop {
+                let has_bucket = self.options.has_bucket;
                 let request = IdentityRequest::Deregister { boot: self.session.boot(), has_bucket };
                 match self.request(&DEREGISTRATION, request).await {
                     Ok(is_removed) => return Ok(is_removed),
@@ -85,7 +88,6 @@ impl ControlClient {
                 }
                 self.host.sleep(RECONNECT_BACKOFF.cap).await;
             }
-            Ok(false)
         };
         let finished = self.host.timeout(self.options.final_stop_timeout, deregistering).await;
         // The process exits with the error of its removal, which would hide this one.

@@ -17,7 +17,7 @@ pub(super) async fn restore(host: &Host, data: &Path) {
         Ok(bytes) => match std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok()) {
             Some(level) => drop(host.formats().raise(level)),
             None => {
-                tracing::warn!("the saved format level is damaged; using the lowest until central answers")
+                tracing::warn!("the saved format level is damaged; using the lowest until central answers");
             }
         },
         Err(absent) if absent.kind() == ErrorKind::NotFound => {}

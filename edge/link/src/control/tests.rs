@@ -178,8 +178,7 @@ impl Central {
 
     fn attach(&mut self, edge: &Edge) {
         let hello = edge.session.hello();
-        let registration =
-            Registration { edge: name(), region: "eu".parse().unwrap(), hello, issued: None.into() };
+        let registration = Registration { edge: name(), region: "eu".parse().unwrap(), hello, issued: None };
         let effects = self.commit(Command::Register(registration), edge.host.wall());
         self.tell(edge, effects);
         let stamp = self.state.catalog_stamp();
@@ -209,7 +208,7 @@ impl Central {
             ToCentral::Report(report) => Command::Reports(vec![(name(), report)]),
             ToCentral::Receipts(batch) => Command::Receipts { edge: name(), batch },
             ToCentral::FinalReport(report) => Command::FinalReport { edge: name(), report },
-            ToCentral::Transfers(batch) => Command::Transfers((name(), batch).into()),
+            ToCentral::Transfers(batch) => Command::Transfers((name(), batch)),
             ToCentral::Hello(_)
             | ToCentral::Applied { .. }
             | ToCentral::Health(_)
@@ -287,7 +286,7 @@ impl Edge {
             stopper.subscribe(),
             snapshots,
             budgets.clone(),
-            TokenCounter::new(),
+            TokenCounter::default(),
         );
         Self { host, purse: budgets, session, stopper, keeping }
     }

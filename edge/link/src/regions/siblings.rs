@@ -56,7 +56,7 @@ pub(super) fn pack(signals: &[LoadSignal], notes: Vec<PrefixNote>, sequence: u64
         sequence,
         receives_nothing: false,
         signals: signals.to_vec(),
-        prefixes: notes.into(),
+        prefixes: notes,
     };
     let bytes = |datagram: &LoadDatagram| {
         datagram.signals.len() * SIGNAL_BYTES

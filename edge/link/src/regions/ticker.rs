@@ -373,7 +373,7 @@ impl RegionTicker {
     /// The limits that this edge has learned, for the others of its region.
     fn limit_signals(&self) -> Vec<LoadSignal> {
         let limits = self.edge.egress.learned_limits().into_iter();
-        limits.map(|limit| LoadSignal::Limit(limit)).collect()
+        limits.map(LoadSignal::Limit).collect()
     }
 
     fn send_peer_signals(&self, edge: &NodeAddr, datagrams: Vec<LoadDatagram>) {
@@ -455,10 +455,10 @@ impl RegionTicker {
                 pool.id,
                 PoolObservations {
                     report,
-                    demand: demand.into(),
+                    demand: demand,
                     load: occupancy.map(|occupancy| steering::report(occupancy, self.ticks)),
                     memory_percent: occupancy.and_then(|occupancy| occupancy.memory_percent),
-                    speed: occupancy.and_then(|occupancy| occupancy.speed).into(),
+                    speed: occupancy.and_then(|occupancy| occupancy.speed),
                     unhealthy_sites: router
                         .statuses()
                         .filter(|(_, status)| *status != SiteStatus::Up)
@@ -484,7 +484,7 @@ impl RegionTicker {
             silent: self.silent,
             silent_nodes: BTreeSet::clone(&self.regions.silent.borrow()),
             pools,
-            targets: Some(self.target_report(&own, now)).into(),
+            targets: Some(self.target_report(&own, now)),
             outages: own.into_values().flat_map(|load| load.outages).collect(),
             overbilling: self
                 .regions
@@ -492,17 +492,13 @@ impl RegionTicker {
                 .lock()
                 .alarms(self.edge.snapshots.load().catalog().tenants.len(), now),
             fleet: self.regions.fleet.lock().clone(),
-            missed_heartbeats: missed.into(),
-            traffic: Some(self.regions.traffic.take_report(now.since(self.last_digest))).into(),
-            coordinates: self.edge.coordinates.clone().into(),
-            problems: problems.into(),
-            contexts: self
-                .edge
-                .server_contexts
-                .update(snapshot.catalog(), &routers.notice.contexts, now)
-                .into(),
-            discovered: discovered.into(),
-            bucket: self.regions.bucket.lock().clone().map(Box::new).into(),
+            missed_heartbeats: missed,
+            traffic: Some(self.regions.traffic.take_report(now.since(self.last_digest))),
+            coordinates: self.edge.coordinates.clone(),
+            problems: problems,
+            contexts: self.edge.server_contexts.update(snapshot.catalog(), &routers.notice.contexts, now),
+            discovered: discovered,
+            bucket: self.regions.bucket.lock().clone().map(Box::new),
         }
     }
 }

@@ -120,7 +120,7 @@ impl RunningCall {
             }
             Err(blocked) => (Some(blocked.code()), reply::rejection_response(node, blocked, &self.reply_to)),
         };
-        self.state.on_chunk_sent(response.body().len().unwrap_or(0), node.host.now());
+        self.state.on_chunk_sent(response.body().known_len().unwrap_or(0), node.host.now());
         self.settle(outcome, tail, withheld);
         response
     }

@@ -230,9 +230,9 @@ fn usage_below(most: u64) -> impl Strategy<Value = Usage> {
             images,
             busy_ms,
             cache_write_1h: for_an_hour.unwrap_or_default(),
-            image_output: image_output,
-            web_searches: web_searches,
-            service_tier: service_tier,
+            image_output,
+            web_searches,
+            service_tier,
             ..Usage::default()
         }
     })

@@ -173,11 +173,8 @@ pub(super) fn usage(raw: &str, tokens_per_s: Option<u32>) -> Option<Usage> {
         cached_input: part("input", "cached_tokens").min(input),
         audio_input: Tokens(audio_tokens).min(input),
         audio_output: part("output", "audio_tokens").min(output),
-        image_output: part("output", "image_tokens").min(output).into(),
-        media: counts
-            .media()
-            .map(|count| u32::try_from(count.unwrap_or(0).min(input.0)).unwrap_or(u32::MAX))
-            .into(),
+        image_output: part("output", "image_tokens").min(output),
+        media: counts.media().map(|count| u32::try_from(count.unwrap_or(0).min(input.0)).unwrap_or(u32::MAX)),
         reported_cost,
         ..Usage::of_text(input, output)
     })

@@ -181,7 +181,7 @@ fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply>
                 hop,
                 status,
                 message: String::new(),
-                usage: usage,
+                usage,
                 request_id,
                 is_account_limit: false,
             }],

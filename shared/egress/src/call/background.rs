@@ -371,9 +371,9 @@ impl AccountClient {
         let line = RequestLine {
             method: method.to_owned(),
             target: format!("{}/{below}{own}{more}", path.trim_end_matches('/')),
-            replica: None.into(),
+            replica: None,
         };
-        let call = CallHead { purpose: CallPurpose::Passthrough(Box::new(line)).into(), ..self.call.clone() };
+        let call = CallHead { purpose: CallPurpose::Passthrough(Box::new(line)), ..self.call.clone() };
         self.host.timeout(REQUEST_TIMEOUT, Box::pin(self.exchange(&call))).await.ok()?
     }
 

@@ -257,7 +257,7 @@ async fn relay_response(
     let UpstreamResponse { status, headers, mut body, provider_key, replica, notes } = reply;
     send_notes(sender, &notes).await?;
     let headers = headers.iter().map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec()));
-    let head = ReplyHead { status, headers: headers.collect(), provider_key, replica: replica.into() };
+    let head = ReplyHead { status, headers: headers.collect(), provider_key, replica };
     let mut buffered = body.take_buffered();
     if let Some(whole) = buffered.take_if(|whole| whole.len() < MIN_ENCODED_BYTES) {
         let mut batch = sender.batch(whole.len());

@@ -65,7 +65,7 @@ async fn a_node_with_another_configuration_neither_misdirects_a_clients_credenti
             account: Vec::new(),
         };
         let sent = recipient.map(|name| Box::new(ForwardedCredential { provider: node(name), credential }));
-        let head = CallHead { credential: sent.into(), ..call(false) };
+        let head = CallHead { credential: sent, ..call(false) };
         assert!(!format!("{head:?}").contains(SECRET));
 
         let result = egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await;

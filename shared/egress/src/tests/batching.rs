@@ -1,6 +1,6 @@
 //! Embeddings calls that share upstream requests. A text is a number, and its vector is that number.
 
-use base::{Since, Tokens, Usage};
+use base::{Tokens, Usage};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use wire::catalog::policy::inference::{BatchTerms, Batching};

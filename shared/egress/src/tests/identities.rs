@@ -54,10 +54,8 @@ impl Fixture {
     }
 
     fn install(&self, identity: CloudIdentity, url: &str, proxy: ProxyChoice) {
-        let keys = vec![UpstreamKey {
-            credential: Credential::new(Auth::Identity(identity.into()), ""),
-            ..key("k", 1)
-        }];
+        let keys =
+            vec![UpstreamKey { credential: Credential::new(Auth::Identity(identity), ""), ..key("k", 1) }];
         let origin = url.parse::<crate::Origin>().unwrap().with_proxy(proxy);
         self.egress.install(vec![Upstream { keys, origin, ..upstream("a", &self.model) }]);
     }

@@ -79,10 +79,10 @@ async fn a_tool_call_avoids_a_connection_that_its_server_may_be_closing() {
             kind: McpCallKind::ToolCall,
             owner: None,
             headers: String::new(),
-            caller: None.into(),
+            caller: None,
             is_redirected: false,
         };
-        let head = CallHead { dialect, purpose: CallPurpose::Mcp(Box::new(message)).into(), ..call(false) };
+        let head = CallHead { dialect, purpose: CallPurpose::Mcp(Box::new(message)), ..call(false) };
         read(egress.serve(head, Bytes::from_static(b"{}").into(), None).await.unwrap()).await;
         assert_eq!(fake.connections(), connections);
     }

@@ -435,12 +435,8 @@ async fn leaving_a_stream_at_a_node_that_sends_no_tail_ends_without_usage() {
     // Drops the stream once it is reset, as the first release does.
     let older = async {
         let (_opening, mut sender, mut receiver) = other.accept_stream().await.unwrap();
-        let head = ::wire::call::ReplyHead {
-            status: 200,
-            headers: Vec::new(),
-            provider_key: None,
-            replica: None.into(),
-        };
+        let head =
+            ::wire::call::ReplyHead { status: 200, headers: Vec::new(), provider_key: None, replica: None };
         sender.send(::wire::frame::FrameKind::REPLY_HEAD, &head).await.unwrap();
         sender.send_data(Bytes::from_static(TEXT.as_bytes())).await.unwrap();
         while let Ok(Some(_frame)) = receiver.recv().await {}

@@ -39,11 +39,9 @@ async fn a_call_is_neither_sent_nor_retried_at_a_replica_without_its_tags() {
     let other = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
     let egress = Egress::new(&net.host(), options());
     egress.install(vec![tagged("a", &other, "l4"), tagged("b", &failing, "h100"), upstream("c", &other)]);
-    let failed =
-        serve(&egress, CallHead { replica_tags: gpu("h100").into(), ..call(false) }).await.unwrap_err();
+    let failed = serve(&egress, CallHead { replica_tags: gpu("h100"), ..call(false) }).await.unwrap_err();
     assert_eq!(hops(&failed.tail), [("b", Err(Code::UpstreamError))]);
-    let unserved =
-        serve(&egress, CallHead { replica_tags: gpu("t4").into(), ..call(false) }).await.unwrap_err();
+    let unserved = serve(&egress, CallHead { replica_tags: gpu("t4"), ..call(false) }).await.unwrap_err();
     assert_eq!((unserved.failure.code, other.requests().len()), (Code::NoTarget, 0));
 }
 
@@ -57,7 +55,7 @@ async fn calls_that_wait_for_a_tag_do_not_block_the_other_replicas() {
         Upstream { limits: at_once(Some(1)), ..tagged("a", &busy, "h100") },
         upstream("b", &idle),
     ]);
-    let head = || CallHead { replica_tags: gpu("h100").into(), ..call(true) };
+    let head = || CallHead { replica_tags: gpu("h100"), ..call(true) };
     let held = serve(&egress, head()).await.unwrap();
     let waiting = queued(&net, &egress, head()).await;
     let _served = ask(&egress, true).await.unwrap();

@@ -34,7 +34,7 @@ async fn an_idle_server_that_loads_on_demand_gets_no_inference_and_no_scrape() {
 #[tokio::test(start_paused = true)]
 async fn a_server_without_the_model_is_out_with_its_message_until_it_has_it() {
     for (on_demand, route) in [(false, CHAT), (true, "POST /api/show")] {
-        let pool = Pool::start(1, |spec| serving(spec).on_demand = Some(on_demand).into()).await;
+        let pool = Pool::start(1, |spec| serving(spec).on_demand = Some(on_demand)).await;
         pool.route(
             0,
             route,
@@ -56,7 +56,7 @@ async fn a_model_that_takes_no_text_is_checked_while_idle() {
         ("POST /v1/audio/transcriptions", transcribes),
         ("GET /health", |_| {}),
         ("GET /v2/models/m/ready", |spec| spec.dialect = Dialect::Triton),
-        ("GET /ping", |spec| serving(spec).health_path = Some("/ping".to_owned()).into()),
+        ("GET /ping", |spec| serving(spec).health_path = Some("/ping".to_owned())),
     ] {
         let pool = Pool::start(1, |spec| {
             spec.probe = None;
@@ -95,11 +95,8 @@ async fn an_adapters_calls_reach_only_servers_that_list_it_under_their_own_name_
     let pool =
         Pool::start(2, |spec| spec.lora_adapters = Arc::new([("sql".into(), "/sql".into())].into())).await;
     let ask_adapter = || {
-        let head = CallHead {
-            wildcard_match: Some("sql".to_owned()).into(),
-            queue_timeout_ms: 5_000,
-            ..call(false)
-        };
+        let head =
+            CallHead { wildcard_match: Some("sql".to_owned()), queue_timeout_ms: 5_000, ..call(false) };
         pool.egress.serve(head, Bytes::from(r#"{"model":"sql"}"#).into(), None)
     };
     pool.route(0, MODELS, ok(r#"{"data":[{"id":"m","owned_by":"llamacpp"}]}"#));

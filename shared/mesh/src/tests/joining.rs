@@ -19,7 +19,7 @@ async fn a_token_is_sent_only_to_a_central_node_of_its_ca() {
         name: "e1".parse().unwrap(),
         secret: token.secret().to_vec(),
         public_key: Vec::new(),
-        machine: None.into(),
+        machine: None,
     };
     let redeem = async |at: &MeshEndpoint| token.redeem(host, at.local_addr().unwrap(), &request).await;
 

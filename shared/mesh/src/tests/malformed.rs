@@ -65,7 +65,7 @@ fn a_mutated_join_request_is_refused_or_no_larger_than_its_bytes() {
         name: "e1".parse().unwrap(),
         secret: vec![1; 24],
         public_key: vec![2; 44],
-        machine: None.into(),
+        machine: None,
     };
     fuzzing::check(&[codec::encode(&request).unwrap()], |bytes| {
         if let Ok(read) = codec::decode_small::<JoinRequest>(bytes) {

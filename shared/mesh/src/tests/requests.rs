@@ -126,7 +126,7 @@ impl Nodes {
 
     async fn accept(&self) -> Ends {
         let (opening, sender, receiver) = self.far.accept_stream().await.unwrap();
-        assert!(matches!(opening, StreamPurpose::EdgeQuery(_)), "{opening:?}");
+        assert!(matches!(opening, StreamPurpose::EdgeQuery(())), "{opening:?}");
         (sender, receiver)
     }
 

@@ -88,7 +88,7 @@ fn a_missing_field_avoids_no_limit_and_earns_no_target() {
     let targets = vec![RouteTarget { model: "m".parse().unwrap(), weight: 1 }];
     let limiting = Rule { max_cost: Some(NanoUsd(1)), ..rule("r", "") };
     let confining = Rule { targets, ..rule("r", "") };
-    let preferring = Rule { exceptions: vec![RuleException::NextRule].into(), ..confining.clone() };
+    let preferring = Rule { exceptions: vec![RuleException::NextRule], ..confining.clone() };
     for (condition, expected) in [
         ("request.headers['x-class'] != 'public'", [true, true, false]),
         ("request.headers['x-class'] == 'secret'", [false; 3]),

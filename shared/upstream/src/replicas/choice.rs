@@ -99,7 +99,7 @@ impl ReplicaBalancer {
             self.choose([first].into_iter().chain(candidates), input, followed, now, random)?
         };
         let member = self.members.get_mut(index)?;
-        if matches!(self.balance, BalancePolicy::RoundRobin(_)) {
+        if matches!(self.balance, BalancePolicy::RoundRobin(())) {
             self.turn = member.weight.take_turn(self.turn);
         }
         member.estimate.observe_start(now);
@@ -143,8 +143,8 @@ impl ReplicaBalancer {
             let weight = member.weight;
             let unranked = AffinityRank::default();
             match self.balance {
-                BalancePolicy::RoundRobin(_) => (unranked, 0, weight.turn(self.turn)),
-                BalancePolicy::Weighted(_) => (unranked, 0, weight.draw(index, random)),
+                BalancePolicy::RoundRobin(()) => (unranked, 0, weight.turn(self.turn)),
+                BalancePolicy::Weighted(()) => (unranked, 0, weight.draw(index, random)),
                 BalancePolicy::Affinity if matches.has_preference() => {
                     (matches.rank(member.id, weight.get(), random), 0, 0)
                 }

@@ -38,7 +38,7 @@ pub enum Auth {
 impl Auth {
     /// Whether each client sends its own credential.
     pub const fn is_client(&self) -> bool {
-        matches!(self, Self::Client(_))
+        matches!(self, Self::Client(()))
     }
 
     /// Whether the mesh can store a credential for this scheme.

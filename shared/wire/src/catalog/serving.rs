@@ -62,10 +62,10 @@ impl Default for ServingPolicy {
             metrics_path: None,
             metrics_port: None,
             placement: None,
-            on_demand: None.into(),
-            health_path: None.into(),
-            cache_salt: None.into(),
-            client_priority: None.into(),
+            on_demand: None,
+            health_path: None,
+            cache_salt: None,
+            client_priority: None,
         }
     }
 }
@@ -114,8 +114,8 @@ impl BalancePolicy {
             Self::Affinity => "affinity",
             Self::LeastOutstanding => "least_outstanding",
             Self::Headroom => "headroom",
-            Self::RoundRobin(_) => "round_robin",
-            Self::Weighted(_) => "weighted",
+            Self::RoundRobin(()) => "round_robin",
+            Self::Weighted(()) => "weighted",
         }
     }
 }
@@ -235,8 +235,8 @@ impl ReplicaTemplate {
             requests_per_s: self.requests_per_s,
             requests_per_min: self.requests_per_min,
             tokens_per_min: self.tokens_per_min,
-            authenticated: self.authenticated.into(),
-            policy: Arc::clone(&self.policy).into(),
+            authenticated: self.authenticated,
+            policy: Arc::clone(&self.policy),
         }
     }
 }

@@ -29,7 +29,7 @@ fn released() -> Released {
 }
 
 fn grown(expires: Option<u64>) -> Grown {
-    Grown { id: 7, name: "a".into(), expires: expires }
+    Grown { id: 7, name: "a".into(), expires }
 }
 
 #[test]

@@ -116,7 +116,7 @@ mod tests {
                 sequence: u64::MAX,
                 receives_nothing: true,
                 signals: vec![signal; LoadDatagram::MAX_SIGNALS],
-                prefixes: Vec::new().into(),
+                prefixes: Vec::new(),
             };
             assert!(crate::codec::encode_at(&datagram, 4).unwrap().len() <= 1_100);
         }

@@ -114,7 +114,7 @@ impl PlacedReplica {
             requests_per_s: None,
             requests_per_min: None,
             tokens_per_min: None,
-            authenticated: false.into(),
+            authenticated: false,
             policy: Default::default(),
         }
     }

@@ -79,7 +79,6 @@ fn key_pauses() {
 
 #[test]
 fn detours_and_credentials() {
-    use base::Only;
     use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamId};
 
     let secret = KeySecret { version: [7; 12], secret: Some("s".to_owned()) };
@@ -105,7 +104,7 @@ fn stored_responses() {
         input: vec!["1".into()],
         response: "2".into(),
         held_by: Some("m".parse().unwrap()),
-        sealed: None.into(),
+        sealed: None,
     };
     let record = StoreRecord {
         tenant: "t".parse().unwrap(),
@@ -113,10 +112,10 @@ fn stored_responses() {
         created: WallMs::from_millis(7),
         ids: vec!["i".to_owned()],
         turn: Some(turn),
-        owner: None.into(),
-        confinements: Vec::new().into(),
-        runner: None.into(),
-        copy: None.into(),
+        owner: None,
+        confinements: Vec::new(),
+        runner: None,
+        copy: None,
     };
     let id = || "i".to_owned();
     let used = WallMs::from_millis(8);
@@ -132,12 +131,12 @@ fn stored_responses() {
     let requests = queries.map(|query| StoreRequest {
         tenant: record.tenant.clone(),
         query,
-        caller: None.into(),
-        has_bucket: false.into(),
+        caller: None,
+        has_bucket: false,
     });
     golden(
         "stored-responses",
-        &(requests, StoreReply { records: vec![record], matched: Some(id()), bucket_answered: None.into() }),
+        &(requests, StoreReply { records: vec![record], matched: Some(id()), bucket_answered: None }),
     );
 }
 
@@ -202,7 +201,7 @@ fn a_clients_credential_keeps_its_bytes_and_reaches_no_older_node() {
     let auth = Auth::Client(());
     assert!(wire::codec::encode_at(&auth, 3).is_err());
     golden("level-4-client-credential", &(auth, sent.clone(), Dialect, Azure));
-    let head = CallHead { credential: Some(Box::new(sent)).into(), ..call_head() };
+    let head = CallHead { credential: Some(Box::new(sent)), ..call_head() };
     assert_eq!(wire::codec::encode_at(&head, 3).unwrap(), wire::codec::encode_at(&call_head(), 3).unwrap());
 }
 
@@ -440,7 +439,7 @@ fn calls() {
             status: 200,
             headers: vec![("a".into(), b"b".to_vec())],
             provider_key: Some("team-a".parse().unwrap()),
-            replica: None.into(),
+            replica: None,
         },
     );
     golden(
@@ -527,11 +526,11 @@ fn to_central() -> Vec<ToCentral> {
             in_flight: 3,
             draining: false,
             links: vec![("c1".parse().unwrap(), 30_000)],
-            disk: None.into(),
-            open_files: None.into(),
-            unknown_counters: Vec::new().into(),
-            oldest_write_age_s: 0.into(),
-            certificates: wire::control::CertificateExpiries::default().into(),
+            disk: None,
+            open_files: None,
+            unknown_counters: Vec::new(),
+            oldest_write_age_s: 0,
+            certificates: wire::control::CertificateExpiries::default(),
         }),
         ToCentral::Bye,
     ]
@@ -572,7 +571,7 @@ fn to_edge() -> Vec<ToEdge> {
             era: Era(1),
             incarnation: Incarnation(5),
             rows: vec![row],
-            transfers: 0.into(),
+            transfers: 0,
         }),
         ToEdge::ReceiptsApplied { incarnation: Incarnation(5), next: 13 },
         ToEdge::Closed { incarnation: Incarnation(4) },
@@ -656,12 +655,12 @@ fn call_head() -> CallHead {
         session: None,
         prompt: Default::default(),
         keys: Default::default(),
-        native_responses: false.into(),
-        is_compaction: false.into(),
-        batch_line: None.into(),
-        wildcard_match: None.into(),
-        retries: None.into(),
-        batch: None.into(),
+        native_responses: false,
+        is_compaction: false,
+        batch_line: None,
+        wildcard_match: None,
+        retries: None,
+        batch: None,
         replica_tags: Default::default(),
         shortened: Default::default(),
         may_retain: Default::default(),
@@ -687,8 +686,8 @@ fn tail() -> CallTail {
         reached_upstream: true,
         hops: vec![hop(Err(Code::UpstreamUnreachable)), hop(Ok(200))],
         unreported_bytes: None,
-        unknown_counters: Vec::new().into(),
-        reason: None.into(),
+        unknown_counters: Vec::new(),
+        reason: None,
     }
 }
 
@@ -751,7 +750,7 @@ fn provider() -> Provider {
             extra_limits: Default::default(),
         }],
         region: None,
-        direct: Vec::new().into(),
+        direct: Vec::new(),
         policy: Default::default(),
     }
 }
@@ -780,7 +779,7 @@ fn model() -> Model {
             requests_per_s: None,
             requests_per_min: Some(60),
             tokens_per_min: Some(70_000),
-            authenticated: false.into(),
+            authenticated: false,
             policy: Default::default(),
         }],
         provider: Some("p".parse().unwrap()),

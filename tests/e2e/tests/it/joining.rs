@@ -8,7 +8,7 @@ use serde_json::Value;
 use tests::mesh::{Mesh, rewrite, text};
 use tests::until::until;
 
-const CREATE: [&str; 8] =
+const CREATE: [&str; 9] =
     ["nodes", "join-tokens", "create", "--role", "edge", "--region", "eu", "--uses", "1"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

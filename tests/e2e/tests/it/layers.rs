@@ -1,4 +1,4 @@
-//! Checks that the modules of `edge/src`, `edge/src/pipeline` and `central/src` form layers without import cycles.
+//! Checks that a package's modules form the layers that the table in its `lib.rs` shows. Cargo orders the packages.
 //!
 //! A module may import from the rows below its own. Modules in one row may import each other as long as they form no
 //! cycle. Code under `#[cfg(test)]` is exempt.
@@ -9,77 +9,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// Rows of top-level modules, the highest first.
-type Layers = &'static [&'static [&'static str]];
-
-const EDGE: Layers = &[
-    &["node"],
-    &["api"],
-    &["pipeline"],
-    &["regions"],
-    &["control"],
-    &["budget", "limits", "tokenize", "identity"],
-    &["snapshot", "rejection"],
-    &["ingress"],
-    &["config", "rng", "reuse"],
-];
-
-const CENTRAL: Layers = &[
-    &["node"],
-    &["admin", "publish"],
-    &["problems"],
-    &["live", "integrations", "audit", "expiry", "removal"],
-    &["status", "regions", "rollouts", "metrics", "config", "backup", "webhooks"],
-    &[
-        "sessions",
-        "acme",
-        "usage",
-        "relay",
-        "ledger_scan",
-        "vault",
-        "identities",
-        "verification",
-        "status_feeds",
-        "key_sets",
-        "console",
-    ],
-    &["consensus", "config_health", "oidc"],
-    &["api", "receipt_feed", "audit_store", "http_server", "listener_certificate", "seal", "allowed_hosts"],
-    &["disk_reserve", "secret_source"],
-];
+/// The name of `lib.rs` in a table.
+const ROOT: &str = "lib";
 
 #[test]
-fn edge_modules_import_only_lower_layers() {
-    assert_layered("edge/src", EDGE);
-}
-
-#[test]
-fn pipeline_modules_import_only_the_lower_rows_of_its_table() {
-    let read = reader("edge/src");
-    let front_page = read("pipeline.rs").unwrap();
-    let rows = table_rows(&front_page);
-    let layers: Vec<_> = rows.iter().map(Vec::as_slice).collect();
-    let faults = check(Some("pipeline"), &layers, &read);
-    assert!(faults.is_empty(), "{faults:#?}");
+fn modules_import_only_the_lower_rows_of_their_packages_table() {
+    let edge = ["edge/pipeline", "edge/stages", "edge/call", "edge/route", "edge/link", "edge/front"];
+    for package in edge.into_iter().chain(["central/monitor", "central/services"]) {
+        let read = reader(package);
+        let front_page = read("lib.rs").unwrap();
+        let rows = table_rows(&front_page);
+        let layers: Vec<_> = rows.iter().map(Vec::as_slice).collect();
+        let faults = check(&layers, &read);
+        assert!(faults.is_empty(), "{package}: {faults:#?}");
+    }
 }
 
 /// `Edge` is defined in `services`, so only the rows above that one can name it.
 #[test]
 fn only_the_modules_that_run_stages_see_all_services() {
-    let read = reader("edge/src");
-    assert!(read("pipeline/services.rs").unwrap().contains("struct Edge {"));
-    let front_page = read("pipeline.rs").unwrap();
+    let read = reader("edge/pipeline");
+    assert!(read("services.rs").unwrap().contains("struct Edge {"));
+    let front_page = read("lib.rs").unwrap();
     let rows = table_rows(&front_page);
     let services = rows.iter().position(|row| row.contains(&"services")).unwrap();
     assert_eq!(
         rows[..=services].concat(),
-        ["explain", "mcp", "passthrough", "pipeline", "fallback", "realtime", "cold_start", "services"]
+        ["explain", "mcp", "passthrough", "lib", "fallback", "realtime", "cold_start", "services"]
     );
-}
-
-#[test]
-fn central_modules_import_only_lower_layers() {
-    assert_layered("central/src", CENTRAL);
 }
 
 #[test]
@@ -138,21 +95,17 @@ fn a_module_without_a_layer_is_reported() {
 }
 
 #[test]
-fn the_children_of_a_module_are_checked_with_the_module_as_a_row() {
+fn the_root_is_checked_where_it_has_a_row() {
     let faults = |file: &str, source: &str| {
-        check(Some("parent"), &[&["top"], &["parent"], &["low"]], &|name| {
-            let declarations = if name == "parent.rs" { "mod top; mod low;" } else { "" };
+        check(&[&["top"], &[ROOT], &["low"]], &|name| {
+            let declarations = if name == "lib.rs" { "mod top; mod low;" } else { "" };
             Some([declarations, if name == file { source } else { "" }].concat())
         })
     };
     for (file, source, import) in [
-        ("parent/low.rs", "use crate::parent::top::Item;", "top"),
-        ("parent/low.rs", "use crate::{other, parent::{low, top}};", "top"),
-        ("parent/low.rs", "use super::top;", "top"),
-        ("parent/low.rs", "use super::super::parent::top;", "top"),
-        ("parent/low.rs", "use super::Item;", "parent"),
-        ("parent/low.rs", "use crate::parent;", "parent"),
-        ("parent.rs", "fn f() { top::g(); }", "top"),
+        ("low.rs", "use crate::top::Item;", "top"),
+        ("low.rs", "use super::Item;", ROOT),
+        ("lib.rs", "fn f() { top::g(); }", "top"),
     ] {
         assert_eq!(
             faults(file, source),
@@ -160,18 +113,12 @@ fn the_children_of_a_module_are_checked_with_the_module_as_a_row() {
             "{source}"
         );
     }
-    assert_eq!(faults("parent/top.rs", "use super::{Item, low};"), [""; 0]);
-    assert_eq!(faults("parent/low.rs", "use crate::other::top;"), [""; 0]);
+    assert_eq!(faults("top.rs", "use super::{Item, low};"), [""; 0]);
 }
 
-fn assert_layered(dir: &str, layers: Layers) {
-    let faults = check(None, layers, &reader(dir));
-    assert!(faults.is_empty(), "{faults:#?}");
-}
-
-/// Reads files relative to `dir` of the workspace.
-fn reader(dir: &str) -> impl Fn(&str) -> Option<String> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(dir);
+/// Reads files relative to a package's `src`.
+fn reader(package: &str) -> impl Fn(&str) -> Option<String> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(package).join("src");
     move |file| fs::read_to_string(dir.join(file)).ok()
 }
 
@@ -183,20 +130,20 @@ fn table_rows(source: &str) -> Vec<Vec<&str>> {
 
 /// Checks a crate of four modules whose files are empty unless given in `files`.
 fn check_sample(files: &[(&str, &str)]) -> Vec<String> {
-    check(None, &[&["top"], &["left", "right"], &["low"]], &|file| {
+    check(&[&["top"], &["left", "right"], &["low"]], &|file| {
         let default = if file == "lib.rs" { "mod top; mod left; mod right; mod low;" } else { "" };
         let given = files.iter().find(|(name, _)| *name == file);
         (!file.ends_with("tests.rs")).then(|| given.map_or(default, |(_, text)| *text).to_owned())
     })
 }
 
-/// Lists the violations of `layers` among a crate's top-level modules, or among `parent` and its children. `read` takes
-/// a path relative to the crate's `src`.
-fn check(parent: Option<&str>, layers: &[&[&str]], read: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
+/// Lists the violations of `layers` among a crate's top-level modules. `read` takes a path relative to the crate's `src`.
+fn check(layers: &[&[&str]], read: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
     let row = |name: &str| layers.iter().position(|row| row.contains(&name));
     let mut faults = BTreeSet::new();
     let mut graph = BTreeMap::<String, BTreeSet<String>>::new();
-    let mut pending = vec![Vec::from_iter(parent.map(str::to_owned))];
+    let mut pending = vec![Vec::<String>::new()];
+    let root = row(ROOT).map(|_| ROOT.to_owned());
     while let Some(module) = pending.pop() {
         let file = if module.is_empty() { "lib.rs".to_owned() } else { format!("{}.rs", module.join("/")) };
         let Some(text) = read(&file) else {
@@ -205,7 +152,7 @@ fn check(parent: Option<&str>, layers: &[&[&str]], read: &dyn Fn(&str) -> Option
         };
         let scan = scan(&without_tests(&tokenize(&text)), &module);
         pending.extend(scan.children);
-        let Some(own) = module.get(usize::from(parent.is_some())).or_else(|| module.first()) else {
+        let Some(own) = module.first().or(root.as_ref()) else {
             continue;
         };
         let same_row = graph.entry(own.clone()).or_default();
@@ -213,11 +160,8 @@ fn check(parent: Option<&str>, layers: &[&[&str]], read: &dyn Fn(&str) -> Option
             faults.insert(format!("`{own}` has no layer"));
             continue;
         };
-        let imports = scan.imports.iter().filter_map(|path| match path.as_slice() {
-            [first, child, ..] if parent == Some(first) && row(child).is_some() => Some(child),
-            [first, ..] if parent.is_none_or(|parent| parent == first) => Some(first),
-            _outside => None,
-        });
+        let imports = scan.imports.iter().filter_map(|path| path.first());
+        let imports = imports.map(|name| root.as_ref().filter(|_| row(name).is_none()).unwrap_or(name));
         for import in imports.filter(|import| *import != own) {
             match row(import) {
                 None => faults.insert(format!("{file} imports `{import}`, which has no layer")),

@@ -72,7 +72,7 @@ fn add(mesh: &Mesh, id: &str, name: &str, region: &str, address: &str, more: &[&
     assert!(row.contains("voter"), "{told}");
 }
 
-fn add_arguments<'a>(id: &'a str, name: &'a str, region: &'a str, address: &'a str) -> [&'a str; 10] {
+fn add_arguments<'a>(id: &'a str, name: &'a str, region: &'a str, address: &'a str) -> [&'a str; 11] {
     ["nodes", "members", "add", "--id", id, "--name", name, "--region", region, "--mesh-address", address]
 }
 

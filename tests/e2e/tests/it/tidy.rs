@@ -12,17 +12,17 @@ use toml::{Table, Value};
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the runtime itself, code that runs outside
 /// any node, and tests that use real I/O.
 const BAN_EXEMPT_FILES: &[&str] = &[
-    "central/src/backup/tests.rs",
-    "central/src/consensus/raft_metrics.rs",
-    "central/src/usage/clickhouse_store/tests.rs",
+    "central/consensus/src/raft_metrics.rs",
+    "central/services/src/backup/tests.rs",
+    "central/services/src/usage/clickhouse_store/tests.rs",
     "central/usage/src/query/groups.rs",
     "central/usage/src/tests.rs",
     "deploy/cli/build.rs",
+    "deploy/cli/src/backup.rs",
     "deploy/cli/tests/it/commands.rs",
     "deploy/cli/tests/it/preload.rs",
     "deploy/cli/tests/it/serve.rs",
     "deploy/cli/tests/it/up.rs",
-    "deploy/commands/src/commands/backup.rs",
     "deploy/commands/src/environment.rs",
     "deploy/commands/src/files.rs",
     "deploy/commands/src/join.rs",

@@ -71,7 +71,7 @@ impl Checker<'_> {
     }
 
     pub(super) fn role_binding(&mut self, binding: &RoleBinding) {
-        let id = ObjectId::RoleBinding(binding.name.clone().into());
+        let id = ObjectId::RoleBinding(binding.name.clone());
         if let Some(tenant) = &binding.tenant {
             self.tenant_exists(&id, tenant.as_str());
         }

@@ -16,7 +16,7 @@ const MAX_SHORT_LIST: usize = 32;
 
 impl Checker<'_> {
     pub(super) fn issuer(&mut self, issuer: &Issuer) {
-        let id = ObjectId::Issuer(issuer.name.clone().into());
+        let id = ObjectId::Issuer(issuer.name.clone());
         let issuers = &self.catalog.issuers;
         if issuers.len() > MAX_ISSUERS {
             return self.add(&id, "name", format!("a mesh may have at most {MAX_ISSUERS} issuers"));

@@ -360,11 +360,11 @@ fn each_kind_of_token_has_its_rate_at_each_hour() {
     };
     let text = base::Usage::of_text(Tokens(1_000), Tokens(0));
     let friday = "2027-01-01T02:00:00Z";
-    let video = base::MediaInput { video_input: 500, ..base::MediaInput::default() }.into();
+    let video = base::MediaInput { video_input: 500, ..base::MediaInput::default() };
     assert_eq!(cost("gemini", "gemini-embedding-2", friday, text), 200);
     assert_eq!(cost("gemini", "gemini-embedding-2", friday, base::Usage { media: video, ..text }), 6_100);
     let cached = base::Usage { cached_input: text.input, ..text };
-    let audio = base::MediaInput { cached_audio: 500, ..base::MediaInput::default() }.into();
+    let audio = base::MediaInput { cached_audio: 500, ..base::MediaInput::default() };
     assert_eq!(cost("gemini", "gemini-2.5-flash", friday, cached), 30);
     assert_eq!(cost("gemini", "gemini-2.5-flash", friday, base::Usage { media: audio, ..cached }), 65);
     let times = [

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use base::{BudgetId, Epoch, Era, KeyHash, Name, Only, Revision, Since, Stamp, TenantName, WallMs};
+use base::{BudgetId, Epoch, Era, KeyHash, Name, Revision, Stamp, TenantName, WallMs};
 use central_core::access::{
     AdminToken, AdminTokenCommand, ConsoleCommand, ConsoleCredential, Grant, Principal, TokenIdentity,
 };
@@ -53,14 +53,8 @@ fn the_encoding_of_sessions_and_admin_tokens_does_not_change() {
         },
     };
     let add = |principal, scope, is_link| {
-        let credential = ConsoleCredential {
-            principal,
-            scope,
-            source: Some(two),
-            is_link,
-            expires,
-            source_expires: None.into(),
-        };
+        let credential =
+            ConsoleCredential { principal, scope, source: Some(two), is_link, expires, source_expires: None };
         ConsoleCommand::Add(one, Box::new(credential))
     };
     let sessions = [
@@ -76,8 +70,8 @@ fn the_encoding_of_sessions_and_admin_tokens_does_not_change() {
         AdminTokenCommand::Revoke(one),
         AdminTokenCommand::Used(one),
     ];
-    let mut commands = Vec::from(sessions.map(|command| Command::Console(command)));
-    commands.extend(tokens.map(|command| Command::AdminToken(command)));
+    let mut commands = Vec::from(sessions.map(Command::Console));
+    commands.extend(tokens.map(Command::AdminToken));
     assert_golden(include_str!("../../golden/sessions.hex"), &commands);
 }
 
@@ -123,7 +117,7 @@ fn the_encoding_of_retained_epochs_does_not_change() {
         note: "why".into(),
         forward: Arc::default(),
         back: vec![Change::Remove(ObjectId::Tenant(acme()))],
-        kind: kind,
+        kind,
         replaced_urls: Default::default(),
     });
     assert_golden(include_str!("../../golden/epochs.hex"), &Vec::from(records));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Epoch, KeyHash, Only};
+use base::{Epoch, KeyHash};
 use central_core::access::{Grants, Principal, WiderAccess};
 use central_core::{Command, CommandRejection, CommandReply};
 use wire::catalog::policy::certificates::CertificateTrust;
@@ -118,8 +118,7 @@ fn a_rollback_keeps_role_bindings_and_is_refused_if_one_needs_a_tenant_that_it_r
     let is_admin = |log: &Log, issuer: &str| {
         let issuer = issuer.parse().unwrap();
         let subject = "ann".to_owned();
-        let user =
-            Principal::User { issuer, subject, groups: vec!["former".to_owned()], profile: None.into() };
+        let user = Principal::User { issuer, subject, groups: vec!["former".to_owned()], profile: None };
         Grants::of(&user, log.state.catalog()).is_mesh_admin()
     };
     log.change(vec![put_issuer(), put_binding(None, &["former", "staff"])]);

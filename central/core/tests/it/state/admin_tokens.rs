@@ -1,6 +1,6 @@
 //! An admin API token ends with its lifetime and with its creator's certificate.
 
-use base::{KeyHash, Only, Role, WallMs};
+use base::{KeyHash, Role, WallMs};
 use central_core::Command;
 use central_core::access::{AdminToken, AdminTokenCommand, Principal, TokenIdentity};
 use central_core::identities::IdentityCommand;

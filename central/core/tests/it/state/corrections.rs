@@ -1,7 +1,7 @@
 //! The statement, which is receipts and corrections, against the ledger.
 
 use base::{
-    Amount, BudgetId, Incarnation, NanoUsd, NodeId, Only, Price, Rates, RequestId, Role, Tokens, Unit, Usage,
+    Amount, BudgetId, Incarnation, NanoUsd, NodeId, Price, Rates, RequestId, Role, Tokens, Unit, Usage,
     WindowId,
 };
 use central_core::CommandRejection;

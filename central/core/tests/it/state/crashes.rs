@@ -1,6 +1,6 @@
 //! Crash charges: their cost, and their refund.
 
-use base::{Amount, BudgetId, Era, Incarnation, NanoUsd, Only, RequestId, Unit, WindowId};
+use base::{Amount, BudgetId, Era, Incarnation, NanoUsd, RequestId, Unit, WindowId};
 use central_core::ledger::{Decision, DecisionKind, IncarnationId};
 use wire::ledger::{Charge, CreditReport, CreditReportRow, FinalReport, Receipt, ReceiptBatch, ReceiptKind};
 

@@ -1,6 +1,6 @@
 //! A later tenant of a name gets nothing of the earlier one, across files, rollbacks and format levels.
 
-use base::{BudgetId, Only};
+use base::BudgetId;
 use central_core::access::{
     AdminToken, AdminTokenCommand, ConsoleCommand, ConsoleCredential, Grant, Principal, Reach, TokenIdentity,
     visible_change_counts,
@@ -102,7 +102,7 @@ fn a_deletion_ends_the_console_sessions_of_that_tenant_alone() {
         let session = ConsoleCredential {
             principal: operator(),
             scope,
-            source_expires: None.into(),
+            source_expires: None,
             source: None,
             is_link: false,
             expires: NEVER,

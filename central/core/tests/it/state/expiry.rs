@@ -1,6 +1,6 @@
 //! The name, credit and records of an edge that has expired.
 
-use base::{Amount, BudgetId, Era, Incarnation, Only, RequestId, Role, Unit, WindowId};
+use base::{Amount, BudgetId, Era, Incarnation, RequestId, Role, Unit, WindowId};
 use central_core::identities::{IdentityCommand, IdentityRejection};
 use central_core::recovery::{RecoveryCommand, RecoveryStep};
 use wire::ledger::{Charge, CreditReport, CreditReportRow, FinalReport, Receipt, ReceiptBatch, ReceiptKind};

@@ -2,7 +2,7 @@
 
 mod machines;
 
-use base::{Incarnation, NodeId, Only, Role};
+use base::{Incarnation, NodeId, Role};
 use central_core::identities::{IdentityCommand, IdentityRejection, TokenTerms};
 use central_core::removal::RemovalCommand;
 use wire::control::NodeAddr;
@@ -23,7 +23,7 @@ fn terms(role: Role, region: &str) -> TokenTerms {
         ttl_s: 3_600,
         uses: None,
         by: "ops".into(),
-        is_for_machines: false.into(),
+        is_for_machines: false,
     }
 }
 
@@ -34,7 +34,7 @@ impl Log {
         let token = IdentityCommand::CreateToken(KeyHash([1; 32]), terms(Role::Edge, "eu"));
         assert_eq!(log.identity(token.clone()), Err(IdentityRejection::NoIssuer));
         let issuer = IssuerTerms { authorities: String::new(), since: WallMs::default(), validity_s: 60 };
-        let key = SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None.into() };
+        let key = SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None };
         log.identity(IdentityCommand::SetIssuer(Some((issuer, key)))).unwrap();
         log.identity(token).unwrap();
         let region = "eu".parse().unwrap();
@@ -212,7 +212,7 @@ fn only_a_settled_edge_is_deregistered_and_its_successor_replaces_its_certificat
 fn a_deregistered_edge_and_its_successor_never_both_hold_the_name() {
     let restart = |issued: WallMs| {
         let Command::Register(restarted) = registration(2) else { panic!() };
-        Command::Register(Registration { issued: Some(issued).into(), ..restarted })
+        Command::Register(Registration { issued: Some(issued), ..restarted })
     };
     let deregistered = || {
         let mut log = Log::issuing();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Epoch, KeyHash, Only};
+use base::{Epoch, KeyHash};
 use central_core::plan::{self, PlanContext, ResolvedChange};
 use central_core::yaml::{self, SourceFile};
 use central_core::{Command, CommandReply, KeySetFetch};

@@ -1,6 +1,5 @@
 //! Cache generations and tool approvals, which central maintains across files and rollbacks.
 
-use base::Only;
 use central_core::cache_purge::{CachePurge, PurgeScope};
 use central_core::tool_approvals::ApprovalChange;
 

@@ -73,7 +73,7 @@ fn changed_settings_and_a_credential_reach_running_replicas() {
 
     let planned = resolved(log.state.catalog(), &model("concurrency: 5, credential: canary"), true);
     assert_eq!(planned.faults, []);
-    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None.into() };
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None };
     log.apply(Command::ChangeCatalog(CatalogChange {
         base: log.state.epoch(),
         changes: planned.changes,
@@ -84,7 +84,7 @@ fn changed_settings_and_a_credential_reach_running_replicas() {
     // A file that leaves out the credential keeps it.
     log.change(resolved(log.state.catalog(), &model("concurrency: 6"), true).changes);
     let replica = &log.state.catalog().models["m"].replicas[0];
-    assert_eq!((replica.concurrency, *replica.authenticated), (Some(6), true));
+    assert_eq!((replica.concurrency, replica.authenticated), (Some(6), true));
     assert!(log.state.credentials().contains_key(&CredentialId::of_placement(&"m".parse().unwrap())));
 }
 

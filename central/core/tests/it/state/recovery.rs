@@ -1,6 +1,6 @@
 //! Eras: fenced leases, adopted counters, recovered revocations, and the detection of lost entries.
 
-use base::{Amount, BudgetId, Era, Incarnation, NodeId, Only, RequestId, Role, Since, Unit, WindowId};
+use base::{Amount, BudgetId, Era, Incarnation, NodeId, RequestId, Role, Unit, WindowId};
 use central_core::access::{AdminToken, AdminTokenCommand, Principal, TokenIdentity};
 use central_core::ledger::{Decision, DecisionKind, LedgerRow};
 use central_core::recovery::{EdgeKeys, LostState, RecoveryCommand, RecoveryStep};
@@ -19,7 +19,7 @@ const FIRST: Incarnation = Incarnation(1);
 fn strict_credit_waits_for_every_edge_and_no_receipt_counts_twice() {
     let mut log = backed_up();
     restore(&mut log);
-    assert!(matches!(register(&mut log, "e1"), CommandReply::Refused(CommandRejection::Unreported(_))));
+    assert!(matches!(register(&mut log, "e1"), CommandReply::Refused(CommandRejection::Unreported(()))));
 
     // After the backup e1 leased 500 in all and spent 300. Its 29 acknowledged receipts are gone, and one is in its spool.
     report(&mut log, "e1", 29, lease(500, 300, 290, 700));
@@ -272,7 +272,7 @@ fn hello() -> Hello {
 
 fn register(log: &mut Log, edge: &str) -> CommandReply {
     log.apply(Command::Register(Registration {
-        issued: None.into(),
+        issued: None,
         edge: name(edge),
         region: "eu".parse().unwrap(),
         hello: hello(),

@@ -1,6 +1,6 @@
 //! Registration tokens and registered replicas: what may be added, and what survives changes of configuration.
 
-use base::{Code, NodeId, Only, Role};
+use base::{Code, NodeId, Role};
 use central_core::registration::RegistrationCommand;
 use central_core::yaml;
 use wire::catalog::Replica;
@@ -75,12 +75,11 @@ pub(super) fn add(token: u8, name: &str, region: &str, id: u64) -> RegistrationC
         requests_per_s: None,
         requests_per_min: None,
         tokens_per_min: None,
-        authenticated: false.into(),
+        authenticated: false,
         policy: std::sync::Arc::new(ReplicaPolicy {
             registration: Some(registration),
             ..ReplicaPolicy::default()
-        })
-        .into(),
+        }),
     };
     RegistrationCommand::Add {
         model: "m".parse().unwrap(),
@@ -228,11 +227,11 @@ fn a_registered_replica_has_its_own_sealed_credential() {
     let authenticated = |sealed: Option<SealedSecret>| {
         let mut command = add(1, "a", "eu", 1);
         if let RegistrationCommand::Add { replica, credential, .. } = &mut command {
-            (replica.authenticated, *credential) = (true.into(), sealed);
+            (replica.authenticated, *credential) = (true, sealed);
         }
         command
     };
-    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None.into() };
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None };
     assert_eq!(log.register(authenticated(None)), Err(Code::InvalidRequest));
     assert_eq!(log.register(authenticated(Some(sealed.clone()))), Ok(true));
     let model = &log.state.catalog().models["m"];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{KeyHash, Name, NodeId, Only, Role, WallMs};
+use base::{KeyHash, Name, NodeId, Role, WallMs};
 use central_core::access::sources::SourceCommand;
 use central_core::access::{AdminToken, AdminTokenCommand, Grant, Grants, Principal, TokenIdentity};
 use central_core::identities::IdentityCommand;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Code, Epoch, Since, Stamp};
+use base::{Code, Epoch, Stamp};
 use central_api::{AttentionItem, AttentionKind as Kind, AttentionSeverity};
 use central_core::EpochRecord;
 use wire::catalog::{CatalogObject, Change, Model};

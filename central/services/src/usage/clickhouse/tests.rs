@@ -244,7 +244,7 @@ async fn all(shipper: &mut ClickHouseExporter) -> Vec<String> {
 
 #[tokio::test]
 async fn each_receipt_is_there_once_whatever_becomes_of_inserts() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     let sink = (options(&one, at).await, None);
@@ -279,7 +279,7 @@ async fn each_receipt_is_there_once_whatever_becomes_of_inserts() {
 
 #[tokio::test]
 async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hears_a_word() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
     let authority =
@@ -299,7 +299,7 @@ async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hea
         let (server, at, _accepting) = Server::start_behind(&one.host, Some(tls)).await;
         let url = format!("https://{at}").parse().unwrap();
         let sink = ClickHouseConfig { url, authorities: Some(trusted.clone()), ..options(&one, at).await };
-        let sink = (sink, Some(egress::UpstreamTls::load(&one.host, Some(&trusted)).await.unwrap()));
+        let sink = (sink, Some(UpstreamTls::load(&one.host, Some(&trusted)).await.unwrap()));
         let (mut shipper, _told) = new_exporter(&one.host, &consensus, &usage, sink);
         if let Some(refused) = refused {
             let why = shipper.step().await.map(drop).unwrap_err().to_string();
@@ -314,7 +314,7 @@ async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hea
 
 #[tokio::test]
 async fn the_next_leader_goes_on_with_the_same_batch() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     let sink = (options(&one, at).await, None);
@@ -345,7 +345,7 @@ async fn the_next_leader_goes_on_with_the_same_batch() {
 
 #[tokio::test]
 async fn what_was_forgotten_first_is_told_and_passed_over() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     let (mut shipper, told) = new_exporter(&one.host, &consensus, &usage, (options(&one, at).await, None));
@@ -408,7 +408,7 @@ fn a_batch_ends_with_the_era_of_its_first_receipt() {
 
 #[tokio::test]
 async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (server, at, _accepting) = Server::start(&one.host).await;
     server.table.lock().is_version_18 = true;
     ClickHouseClient::new(&one.host, options(&one, at).await, None).prepare(1).await.unwrap();
@@ -424,7 +424,7 @@ async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view()
 
 #[tokio::test]
 async fn a_user_who_may_not_create_tables_exports_to_one_that_exists() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     server.table.lock().denies_ddl = true;
@@ -437,7 +437,7 @@ async fn a_user_who_may_not_create_tables_exports_to_one_that_exists() {
 
 #[tokio::test]
 async fn each_migration_is_applied_once_at_its_level_although_responses_are_lost_and_leaders_change() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (server, at, _accepting) = Server::start(&one.host).await;
     let config = options(&one, at).await;
     let lead_at = async |level| {
@@ -475,7 +475,7 @@ async fn each_migration_is_applied_once_at_its_level_although_responses_are_lost
 
 #[tokio::test]
 async fn the_view_returns_at_clickhouse_18_if_a_migration_stops_after_dropping_it() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (server, at, _accepting) = Server::start(&one.host).await;
     server.table.lock().is_version_18 = true;
     let mut client = ClickHouseClient::new(&one.host, options(&one, at).await, None);
@@ -494,7 +494,7 @@ async fn the_view_returns_at_clickhouse_18_if_a_migration_stops_after_dropping_i
 
 #[tokio::test]
 async fn a_user_who_may_not_migrate_exports_without_the_new_columns() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     consensus.propose(Command::RaiseLevel { to: 3 }).await.unwrap();
@@ -516,7 +516,7 @@ async fn a_user_who_may_not_migrate_exports_without_the_new_columns() {
 
 #[tokio::test]
 async fn receipts_wait_for_a_release_that_knows_the_table() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     server.table.lock().columns.insert("schema_v4_min_v3".to_owned());
@@ -545,7 +545,7 @@ async fn a_row_has_the_columns_of_version_1_and_those_of_the_migrations() {
         client::SCHEMA.migrations.iter().flat_map(|migration| migration.columns).map(|(name, _type)| *name);
     let columns: BTreeSet<_> = created.map(|name| name.trim_matches('`')).chain(added).collect();
 
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     bill(consensus.clone(), "edge".parse().unwrap(), 1, 1).await;
@@ -562,7 +562,7 @@ async fn a_row_has_the_columns_of_version_1_and_those_of_the_migrations() {
 #[tokio::test]
 #[ignore = "needs a ClickHouse server"]
 async fn at_clickhouse_the_export_and_its_view_are_migrated_while_older_leaders_keep_exporting() {
-    let one = SingleNode::new().await;
+    let one = SingleNode::new();
     let (consensus, usage, _writing) = one.start().await;
     consensus.propose(Command::RaiseLevel { to: one.host.formats().supported() }).await.unwrap();
     // A later release has this one's migrations first.

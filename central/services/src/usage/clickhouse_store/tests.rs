@@ -39,7 +39,7 @@ impl TestNode {
     }
 
     async fn start_with(url: &str, table: Option<&str>, schema: Schema) -> Self {
-        let one = SingleNode::new().await;
+        let one = SingleNode::new();
         let (consensus, usage, writing) = one.start().await;
         let config = ClickHouseConfig {
             url: url.parse().unwrap(),

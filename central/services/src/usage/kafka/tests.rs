@@ -159,7 +159,7 @@ async fn start_broker(host: &Host) -> (Arc<Lock<Broker>>, KafkaConfig, AbortOnDr
 
 #[tokio::test]
 async fn every_receipt_arrives_under_one_id_despite_failures_and_new_leaders() {
-    let node = SingleNode::new().await;
+    let node = SingleNode::new();
     let (consensus, usage, _writing) = node.start().await;
     let (broker, config, _accepting) = start_broker(&node.host).await;
     bill(consensus.clone(), edge(), 10, 200).await;

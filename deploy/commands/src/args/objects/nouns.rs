@@ -44,7 +44,7 @@ macro_rules! nouns {
         )+
 
         #[cfg(test)]
-        pub const ALL: &[&Noun] = &[$($name::NOUN),+];
+        pub(crate) const ALL: &[&Noun] = &[$($name::NOUN),+];
     };
 }
 

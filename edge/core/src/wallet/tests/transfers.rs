@@ -39,7 +39,7 @@ fn a_giver_reports_nothing_else_until_central_has_its_transfer() {
     let mut restarted = Wallet::new(RecoveredJournal::read(giver.journal_snapshot()));
     assert_eq!(restarted.transfer_batches(START), batches);
     assert!(!giver.are_transfers_acked(FIRST));
-    giver.apply_grants(&CreditGrants { transfers: 1.into(), ..grants(row(ONE, 100)) }, START);
+    giver.apply_grants(&CreditGrants { transfers: 1, ..grants(row(ONE, 100)) }, START);
     assert_eq!(giver.report(START).unwrap().rows[0].returned, Amount(70));
 }
 

@@ -91,7 +91,7 @@ impl Replica {
             ..ReplicaPolicy::clone(&self.policy)
         };
         let name = format!("{}.{address}", self.name).parse().ok().or_else(hashed)?;
-        Some(Self { name, policy: Arc::new(policy).into(), ..self.clone() })
+        Some(Self { name, policy: Arc::new(policy), ..self.clone() })
     }
 }
 
@@ -127,12 +127,8 @@ mod tests {
             requests_per_s: None,
             requests_per_min: None,
             tokens_per_min: None,
-            authenticated: false.into(),
-            policy: Arc::new(ReplicaPolicy {
-                discover: Some(DnsRecords::Ip).into(),
-                ..ReplicaPolicy::default()
-            })
-            .into(),
+            authenticated: false,
+            policy: Arc::new(ReplicaPolicy { discover: Some(DnsRecords::Ip), ..ReplicaPolicy::default() }),
         };
         let long = "[2001:db8:1111:2222:3333:4444:5555:6666]";
         let names =

@@ -42,8 +42,8 @@ impl Default for ReplicaPolicy {
             streams: None,
             tokens_per_day: None,
             registration: None,
-            discover: None.into(),
-            limit_scope: None.into(),
+            discover: None,
+            limit_scope: None,
         }
     }
 }

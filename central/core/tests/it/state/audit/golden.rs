@@ -2,7 +2,7 @@
 //! two releases must write the same ones. If this fails, make the new behaviour depend on a higher level: a new field of
 //! an object, for example, must be left out of its export while it has its default.
 
-use base::{NodeId, Only, Role};
+use base::{NodeId, Role};
 use central_core::audit::{AuditCommand, RaftMember, RaftMembers};
 use central_core::identities::IdentityCommand;
 use central_core::registration::RegistrationCommand;
@@ -46,7 +46,7 @@ impl RecordedLog {
     fn apply_file(&mut self, text: &str) {
         let change = resolved(self.log.state.catalog(), text, true);
         assert_eq!(change.faults, []);
-        let sealed = SealedSecret { key: 1, nonce: [9; 12], ciphertext: vec![1], vault: None.into() };
+        let sealed = SealedSecret { key: 1, nonce: [9; 12], ciphertext: vec![1], vault: None };
         self.request(Command::ChangeCatalog(CatalogChange {
             base: self.log.state.epoch(),
             changes: change.changes,

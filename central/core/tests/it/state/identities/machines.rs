@@ -72,7 +72,7 @@ fn us() -> base::RegionName {
 }
 
 fn invite(log: &mut Log, token: u8, role: Role) {
-    log.token(token, TokenTerms { uses: Some(1), is_for_machines: true.into(), ..terms(role, "us") });
+    log.token(token, TokenTerms { uses: Some(1), is_for_machines: true, ..terms(role, "us") });
 }
 
 fn join(log: &mut Log, token: u8, key: u8) -> Result<(Name, Option<NodeId>), IdentityRejection> {

@@ -1,6 +1,6 @@
 //! Random receipts and queries, with texts that would break a query unless they were escaped.
 
-use base::{NanoUsd, RequestId, Since, Tokens, UserHash, WallMs};
+use base::{NanoUsd, RequestId, Tokens, UserHash, WallMs};
 use fastrand::Rng;
 use usage_store::{
     Dimension, Dimensions, HOUR_MS, ReceiptSearch, SearchCondition, SearchTerm, UsageFilter, UsageQuery,

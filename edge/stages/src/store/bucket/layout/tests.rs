@@ -267,7 +267,7 @@ fn node(host: &Host, name: &str) -> NodeContext {
         region: "eu".parse().unwrap(),
         limits: Default::default(),
         snapshots: SnapshotStore::new("eu".parse().unwrap()),
-        token_counter: TokenCounter::new(),
+        token_counter: TokenCounter::default(),
         metrics: telemetry::metrics::EdgeMetrics::new(),
         tracer: Default::default(),
         trace_sampler: Default::default(),
