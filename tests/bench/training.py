@@ -168,7 +168,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("portolan", help="an instrumented build")
     options = parser.parse_args()
-    files = sorted([*REPOSITORY.glob("docs/**/*.md"), *REPOSITORY.glob("edge/src/**/*.rs")])
+    files = sorted([*REPOSITORY.glob("docs/**/*.md"), *REPOSITORY.glob("edge/*/src/**/*.rs")])
     text = "".join(file.read_text(encoding="utf-8") for file in files)
     server = ModelServer(output_tokens=96, tokens_per_s=2_000)
     with Cluster(options.portolan, "--wan") as mesh:

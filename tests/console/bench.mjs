@@ -28,7 +28,7 @@ const PAGES = [
   "#/budgets",
   "#/budgets/key-7?tenant=tenant-7",
   "#/tenants",
-  "#/tenants?tab=keys&state=expired",
+  "#/keys?state=expired",
   "#/tenants/tenant-7?key=key-7",
   "#/models",
   "#/routes",

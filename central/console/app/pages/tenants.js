@@ -3,7 +3,6 @@ import { html } from "../vendor.js";
 import { fmt, href, isOperator, ownTenants, route, setQuery, useApi, useDebounced, usePaged } from "../lib.js";
 import { Badge, Button, Empty, Filters, LoadError, Meter, Page, SearchBox, Table } from "../ui.js";
 import { SpendGaps, changeText, moneyIn, rowsByValue } from "./spend/report.js";
-import AllKeys from "./keys.js";
 import { NewTenant } from "./tenants/create.js";
 import { limitsText, shownName } from "./tenants/objects.js";
 import { Tenant } from "./tenants/tenant.js";
@@ -51,9 +50,7 @@ function TenantList() {
 }
 
 function AllTenants() {
-  const { tab, add } = route.value.query;
-  // Links of earlier releases have the keys as a tab of this page.
-  if (tab === "keys") return html`<${AllKeys} />`;
+  const { add } = route.value.query;
   const actions = isOperator() && html`<${Button} kind="primary" icon="plus" needs="change_config" onClick=${() => setQuery({ add: "tenant" })}>New tenant<//>`;
   return html`<${Page} title="Tenants" subtitle="Teams or customers, each with its own keys, budgets and rules" actions=${actions}>
     <${TenantList} />
