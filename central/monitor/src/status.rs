@@ -17,7 +17,7 @@ use central_services::acme;
 use central_services::ledger_scan;
 use central_services::relay::ProviderRelay;
 use central_services::sessions::EdgeSessions;
-use central_services::usage::clickhouse::ExportStatus;
+use central_services::usage::export::ExportStatus;
 use futures_util::future::join_all;
 use mesh::{FrameSender, MeshConnection, MeshError, PeerLinks};
 pub(crate) use problems::OwnFindings;

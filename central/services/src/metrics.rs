@@ -28,7 +28,7 @@ use self::recalls::RecallTracker;
 use crate::ledger_scan;
 use crate::sessions::EdgeSessions;
 use crate::usage::UsageService;
-use crate::usage::clickhouse::ExportStatus;
+use crate::usage::export::ExportStatus;
 
 /// Interval at which gauges are sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,6 +49,8 @@ pub struct MetricSources {
     pub egress: Egress,
     /// Status of the ClickHouse export, if it is configured.
     pub shipped: watch::Receiver<ExportStatus>,
+    /// Status of the Kafka export.
+    pub kafka: watch::Receiver<ExportStatus>,
 }
 
 /// A node's metrics.
@@ -229,21 +231,30 @@ impl NodeMetrics {
         self.handles.usage_written.inc_by(written);
     }
 
-    fn sample_export(&self, shipped: &ExportStatus) {
+    fn sample_clickhouse(&self, status: &ExportStatus) {
         let handles = &self.handles;
-        handles.clickhouse_behind.set(signed(shipped.behind));
-        handles.clickhouse_failing.set(i64::from(shipped.failing.is_some()));
-        handles.clickhouse_shipped.inc_by(shipped.exported.saturating_sub(handles.clickhouse_shipped.get()));
-        handles.clickhouse_lost.inc_by(shipped.lost.saturating_sub(handles.clickhouse_lost.get()));
+        handles.clickhouse_behind.set(signed(status.behind));
+        handles.clickhouse_failing.set(i64::from(status.failing.is_some()));
+        handles.clickhouse_shipped.inc_by(status.exported.saturating_sub(handles.clickhouse_shipped.get()));
+        handles.clickhouse_lost.inc_by(status.lost.saturating_sub(handles.clickhouse_lost.get()));
+    }
+
+    fn sample_kafka(&self, status: &ExportStatus) {
+        let handles = &self.handles.events;
+        handles.kafka_behind.set(signed(status.behind));
+        handles.kafka_failing.set(i64::from(status.failing.is_some()));
+        handles.kafka_exported.inc_by(status.exported.saturating_sub(handles.kafka_exported.get()));
+        handles.kafka_lost.inc_by(status.lost.saturating_sub(handles.kafka_lost.get()));
     }
 
     fn sample(&self, host: &Host, sources: &MetricSources) {
-        let MetricSources { consensus, sessions, links, usage, egress, shipped } = sources;
+        let MetricSources { consensus, sessions, links, usage, egress, shipped, kafka } = sources;
         self.sample_usage(usage, consensus);
         self.handles.disk.set(usage.status().disk, host.oldest_write_age());
         self.sample_keys(egress);
         let exported = shipped.borrow().clone();
-        self.sample_export(&exported.plus(usage.clickhouse_status(consensus)));
+        self.sample_clickhouse(&exported.plus(usage.clickhouse_status(consensus)));
+        self.sample_kafka(&kafka.borrow());
         self.sample_clocks(consensus);
         self.handles.unreachable_providers.set(signed(egress.connect_errors().len() as u64));
         let status = consensus.status();

@@ -10,6 +10,7 @@
 mod backfill;
 pub mod clickhouse;
 mod clickhouse_store;
+pub mod export;
 mod gaps;
 pub mod kafka;
 pub mod members;

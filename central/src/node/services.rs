@@ -4,26 +4,28 @@ use std::sync::Arc;
 
 use central_admin::AdminState;
 use central_services::acme::{AcmeDelivery, CertificateIssuer};
-use central_services::usage::clickhouse::{ClickHouseExporter, ExportStatus};
-use central_services::usage::kafka::KafkaExporter;
+use central_admin::integrations::{Service, ServiceSettings};
+use central_services::usage::export::{ExportStatus, Exporter};
+use central_services::usage::{clickhouse, kafka};
+use egress::UpstreamTls;
 use central_services::vault::CredentialRefresher;
 use futures_util::FutureExt as _;
-use runtime::{AbortOnDrop, StopToken};
+use runtime::AbortOnDrop;
 use tokio::sync::watch;
 
-/// Starts the tasks. `shipped` gets the status of the export to ClickHouse.
+/// Starts the tasks. The two channels get the status of the exports.
 pub(super) fn start(
     admin: &Arc<AdminState>,
     acme: AcmeDelivery,
-    shipped: watch::Sender<ExportStatus>,
-    stop: &StopToken,
+    clickhouse_status: watch::Sender<ExportStatus>,
+    kafka_status: watch::Sender<ExportStatus>,
 ) -> [AbortOnDrop<()>; 5] {
     [
         admin.host.spawn("webhooks", Arc::clone(&admin.webhooks).run()).abort_on_drop(),
         start_acme(admin, acme),
         start_vault(admin),
-        start_kafka(admin),
-        start_clickhouse(admin, shipped, stop.clone()),
+        start_export(admin, "kafka", |all| &all.kafka, kafka::export, kafka_status),
+        start_export(admin, "clickhouse", |all| &all.clickhouse, clickhouse::export, clickhouse_status),
     ]
 }
 
@@ -64,51 +66,26 @@ fn start_vault(admin: &Arc<AdminState>) -> AbortOnDrop<()> {
     )
 }
 
-fn start_kafka(admin: &Arc<AdminState>) -> AbortOnDrop<()> {
-    let node = Arc::clone(admin);
-    admin.integrations.supervise(
-        "kafka",
-        |all| &all.kafka,
-        move |service| {
-            let metrics = node.metrics.events();
-            metrics.kafka_failing.set(0);
-            metrics.kafka_behind.set(0);
-            let service = service?;
-            let tls = service.config.tls.then_some(service.tls);
-            let exporter =
-                KafkaExporter::new(&node.host, &node.consensus, &node.usage, (service.config, tls), metrics);
-            let integrations = Arc::clone(&node.integrations);
-            let exporting = async move {
-                integrations.confirm_settings().await;
-                Box::pin(exporter.run()).await;
-            };
-            Some(exporting.boxed())
-        },
-    )
-}
-
-fn start_clickhouse(
-    admin: &Arc<AdminState>,
+fn start_export<C: Clone + PartialEq + Send + Sync + 'static, F: Future<Output = ()> + Send + 'static>(
+    admin: &AdminState,
+    name: &'static str,
+    select: fn(&ServiceSettings) -> &Option<Service<C>>,
+    export: fn(Exporter, C, UpstreamTls) -> F,
     status: watch::Sender<ExportStatus>,
-    stop: StopToken,
 ) -> AbortOnDrop<()> {
-    let node = Arc::clone(admin);
-    admin.integrations.supervise(
-        "clickhouse",
-        |all| &all.clickhouse,
-        move |service| {
-            status.send_modify(|status| (status.behind, status.failing) = (0, None));
-            let service = service?;
-            let sink = (service.config, Some(service.tls));
-            let exporter =
-                ClickHouseExporter::new(&node.host, &node.consensus, &node.usage, sink, status.clone());
-            let integrations = Arc::clone(&node.integrations);
-            let stop = stop.clone();
-            let exporting = async move {
-                integrations.confirm_settings().await;
-                Box::pin(exporter.run(stop)).await;
-            };
-            Some(exporting.boxed())
-        },
-    )
+    let exporter = Exporter {
+        host: admin.host.clone(),
+        consensus: admin.consensus.clone(),
+        usage: admin.usage.clone(),
+        status,
+    };
+    let integrations = Arc::clone(&admin.integrations);
+    admin.integrations.supervise(name, select, move |service| {
+        exporter.status.send_modify(ExportStatus::clear);
+        let service = service?;
+        let exporting = Box::pin(export(exporter.clone(), service.config, service.tls));
+        let integrations = Arc::clone(&integrations);
+        let confirmed = async move { integrations.confirm_settings().await };
+        Some(confirmed.then(|()| exporting).boxed())
+    })
 }

@@ -21,7 +21,7 @@ use central_services::metrics::{MetricSources, NodeMetrics};
 use central_services::regions::RegionScheduler;
 use central_services::sessions::EdgeSessions;
 use central_services::status_feeds::FeedPoller;
-use central_services::usage::clickhouse::ExportStatus;
+use central_services::usage::export::ExportStatus;
 use mesh::PeerLinks;
 use runtime::{AbortOnDrop, Host, StopHandle, StopToken, StreamListener, Task};
 use tokio::sync::watch;
@@ -56,6 +56,7 @@ impl NodeTasks {
         let regions =
             RegionScheduler::new(&host, &consensus, &sessions, metrics.plan(), &allowed_hosts, keys);
         let (export_status, shipped) = watch::channel(ExportStatus::default());
+        let (kafka_status, kafka) = watch::channel(ExportStatus::default());
         let overview = StatusCollector {
             host: host.clone(),
             consensus: consensus.clone(),
@@ -124,12 +125,12 @@ impl NodeTasks {
             host.spawn("pulse", heartbeats).abort_on_drop(),
             node.usage_writer,
         ];
-        others.extend(services::start(&admin_state, node.acme, export_status, stop));
+        others.extend(services::start(&admin_state, node.acme, export_status, kafka_status));
         others.extend(start_services(&admin_state, issuer, &node.config, stop));
         others.extend(identity_tasks);
         others.extend(admin_state.audit.tasks(node.config.audit_retention, metrics.audit(), &drained));
         let egress = relay.egress().clone();
-        let sources = MetricSources { consensus, sessions, links, usage, egress, shipped };
+        let sources = MetricSources { consensus, sessions, links, usage, egress, shipped, kafka };
         others.extend(start_reporting(&host, node.probes, metrics, sources, stop));
         let rotating = credentials.clone();
         let until = stop.clone();

@@ -30,7 +30,8 @@ use runtime::{AbortOnDrop, Host, Lock};
 use tokio::sync::Semaphore;
 
 use super::clickhouse::migrations::Schema;
-use super::clickhouse::{ClickHouseServer, ExportStatus};
+use super::clickhouse::ClickHouseServer;
+use super::export::ExportStatus;
 use super::{ClickHouseConfig, UsageError, UsageService};
 use row_binary::RowReader;
 use schema::{ServerFeatures, Table};

@@ -15,7 +15,7 @@ use usage_store::{
 };
 use wire::ledger::Receipt;
 
-use super::clickhouse::ExportStatus;
+use super::export::ExportStatus;
 use super::clickhouse_store::{ClickHouseStore, ReadScope, Tables};
 use super::{ClickHouseConfig, ReportedModels, UsageError, UsageService};
 

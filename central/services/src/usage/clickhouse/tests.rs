@@ -5,14 +5,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mesh::pki;
-use runtime::Lock;
+use runtime::{Host, Lock};
 use serde_json::Value;
 use test_kit::{Body, Handler, HttpOptions, TestServer, listen};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use central_consensus::Consensus;
 
 use super::super::tests::{SingleNode, bill};
 use super::migrations::{Migration, MigrationAttempts, Schema};
 use super::*;
+use crate::usage::export::ExportStatus;
+use crate::usage::{Freshness, UsageService};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode};
 
@@ -220,14 +223,28 @@ async fn options(one: &SingleNode, at: SocketAddr) -> ClickHouseConfig {
     }
 }
 
+/// A sink that the test steps by hand.
+struct ClickHouseExporter {
+    sink: ClickHouseSink,
+    exporter: Exporter,
+}
+
+impl ClickHouseExporter {
+    async fn step(&mut self) -> Result<ExportStep, ExportError> {
+        self.sink.step(&self.exporter).await
+    }
+}
+
 fn new_exporter(
     host: &Host,
     consensus: &Consensus,
     usage: &UsageService,
-    sink: (ClickHouseConfig, Option<UpstreamTls>),
+    (config, tls): (ClickHouseConfig, Option<UpstreamTls>),
 ) -> (ClickHouseExporter, watch::Receiver<ExportStatus>) {
     let (status, receiver) = watch::channel(ExportStatus::default());
-    (ClickHouseExporter::new(host, consensus, usage, sink, status), receiver)
+    let sink = ClickHouseSink { client: ClickHouseClient::new(host, config, tls), unsent: None };
+    let exporter = Exporter { host: host.clone(), consensus: consensus.clone(), usage: usage.clone(), status };
+    (ClickHouseExporter { sink, exporter }, receiver)
 }
 
 /// Steps until nothing is left to export, and returns the error messages.
@@ -502,7 +519,7 @@ async fn a_user_who_may_not_migrate_exports_without_the_new_columns() {
     bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
     let sink = (options(&one, at).await, None);
     let (mut exporter, _status) = new_exporter(&one.host, &consensus, &usage, sink.clone());
-    exporter.client.schema = MIGRATED;
+    exporter.sink.client.schema = MIGRATED;
     assert_eq!(all(&mut exporter).await, [""; 0]);
     assert_eq!(server.once().len(), 20);
     assert_eq!(server.table.lock().settings, "input_format_skip_unknown_fields=1");
@@ -523,7 +540,7 @@ async fn receipts_wait_for_a_release_that_knows_the_table() {
     bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
     let sink = (options(&one, at).await, None);
     let (mut exporter, _status) = new_exporter(&one.host, &consensus, &usage, sink);
-    exporter.client.schema = Schema { migrations: &[], ..MIGRATED };
+    exporter.sink.client.schema = Schema { migrations: &[], ..MIGRATED };
     let refusal = exporter.step().await.map(drop).unwrap_err().to_string();
     assert!(
         refusal.contains("receipts has schema version 4") && refusal.ends_with("upgrade this node"),
@@ -531,7 +548,7 @@ async fn receipts_wait_for_a_release_that_knows_the_table() {
     );
     assert!(server.table.lock().statements.is_empty() && server.once().is_empty());
 
-    exporter.client.schema = MIGRATED;
+    exporter.sink.client.schema = MIGRATED;
     assert_eq!(all(&mut exporter).await, [""; 0]);
     assert_eq!(server.once().len(), 20);
 }
@@ -579,7 +596,7 @@ async fn at_clickhouse_the_export_and_its_view_are_migrated_while_older_leaders_
     for (n, schema) in [client::SCHEMA, later, client::SCHEMA].into_iter().enumerate() {
         bill(consensus.clone(), format!("edge-{n}").parse().unwrap(), 1, 10).await;
         let (mut exporter, _status) = new_exporter(&one.host, &consensus, &usage, (config.clone(), None));
-        exporter.client.schema = schema;
+        exporter.sink.client.schema = schema;
         while !matches!(exporter.step().await.unwrap(), ExportStep::Idle) {}
     }
     let query = format!("SELECT count(), sum(a + c) FROM {}_once FORMAT TabSeparated", config.table);

@@ -31,7 +31,7 @@ const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
 /// An exchange with Kafka failed. The message never contains the password.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum KafkaError {
+pub(in crate::usage) enum KafkaError {
     #[error("cannot connect to {0}: {1}")]
     Connect(HostPort, io::Error),
     #[error("TLS handshake with {0} failed: {1}; check `tls` and `authorities` in [usage.kafka]")]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use kafka_protocol::records::RecordBatchDecoder;
-use runtime::{AbortOnDrop, ByteStream, Lock};
+use runtime::{AbortOnDrop, ByteStream, Host, Lock};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::super::tests::{LOOPBACK, SingleNode, bill, edge};
@@ -165,17 +165,17 @@ async fn every_receipt_arrives_under_one_id_despite_failures_and_new_leaders() {
     bill(consensus.clone(), edge(), 10, 200).await;
     usage.flush(None).await.unwrap();
     broker.lock().faults = [Fault::Refused, Fault::ResponseLost, Fault::Omitted].into();
-    let metrics = EventMetrics::default();
-    let leader =
-        || KafkaExporter::new(&node.host, &consensus, &usage, (config.clone(), None), metrics.clone());
+    let status = tokio::sync::watch::Sender::default();
+    let exporter = Exporter { host: node.host.clone(), consensus: consensus.clone(), usage, status };
+    let leader = || KafkaSink { producer: KafkaProducer::new(&node.host, config.clone(), None), sent: 0 };
     for expected in ["Kafka refused the receipts: NotLeaderOrFollower", "broke", "not valid"] {
-        let error = leader().step().await.unwrap_err().to_string();
+        let error = leader().step(&exporter).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
         assert_eq!(consensus.read(|state| state.events().kafka_position), 0);
     }
-    leader().step().await.unwrap();
+    leader().step(&exporter).await.unwrap();
     let sent = broker.lock().records.len();
-    leader().step().await.unwrap();
+    leader().step(&exporter).await.unwrap();
 
     let broker = broker.lock();
     assert!(sent > 2_000 && broker.records.len() == sent, "{sent}");
@@ -189,7 +189,7 @@ async fn every_receipt_arrives_under_one_id_despite_failures_and_new_leaders() {
         costs.insert(exported.receipt.cost.0);
         *per_partition.entry(*partition).or_default() += 1;
     }
-    assert_eq!((distinct.len(), costs, metrics.kafka_exported.get()), (2_000, (0..2_000).collect(), 2_000));
+    assert_eq!((distinct.len(), costs, exporter.status.borrow().exported), (2_000, (0..2_000).collect(), 2_000));
     assert!(
         per_partition.len() == 3 && per_partition.values().all(|count| *count > 500),
         "{per_partition:?}"
