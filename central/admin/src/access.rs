@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use base::{Role, TenantName};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::Command;
 use central_core::access::{
     self, ChangeAuthority, Denial, Grants, ImposedRestrictions, Permission, Principal, Reach, SecretOrigin,
@@ -18,13 +18,11 @@ use wire::catalog::{AdminRole, Catalog, ObjectId, Owner};
 
 use super::catalog::known;
 use super::http::error::AdminError;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{Actor, ActorExtension, AdminState, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/me", me, Permission::Authenticated)
-        .describe("get_me", "Returns the caller's identity, roles and permissions.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_ME, me, Permission::Authenticated);
 }
 
 async fn me(State(admin): SharedState, Extension(by): ActorExtension) -> Json<api::MeResponse> {

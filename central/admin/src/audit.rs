@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use base::{NodeId, TenantName, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_consensus::AuditScope;
 use central_core::access::{Grant, Permission, Reach};
 use central_core::audit::{AuditActor, AuditCategory, AuditCheckpoint, AuditEvent, AuditResult};
@@ -25,13 +25,10 @@ use super::auth::actor::Actor;
 use super::http::error::{AdminError, ErrorText};
 use super::http::extract::QueryParams;
 use super::http::paging::{PAGE_LIMITS, QueryReader};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::usage::parse_time;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-/// The paths whose successful `GET` is recorded, with the action.
-const SENSITIVE_READS: [(&str, &str); 2] =
-    [("/v1/backup", "backup.download"), ("/v1/audit/export", "audit.export")];
 
 const JSON_LINES: &str = "application/x-ndjson";
 
@@ -44,13 +41,8 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 const COPY_TIMEOUT: Duration = Duration::from_secs(20);
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/audit", list, Permission::ReadAudit)
-        .describe(
-            "list_audit_records",
-            "Lists audit records, newest first; a tenant's admin gets those of the tenant.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_AUDIT_RECORDS, list, Permission::ReadAudit)
         .page_limit(PAGE_LIMITS)
         .query::<u64>("cursor", "The `next` of the previous page.")
         .query::<TenantName>("tenant", "Only records of this tenant.")
@@ -65,13 +57,8 @@ pub(super) fn routes(routes: &mut Routes) {
         )
         .query::<String>("until", "Only records before this time.")
         .status(StatusCode::UNPROCESSABLE_ENTITY);
-    routes.get("/v1/audit/checkpoint", checkpoint, Permission::ReadAudit).describe(
-        "get_audit_checkpoint",
-        "Signs the audit log's present size and root; needs a mesh-wide role.",
-    );
-    routes
-        .get("/v1/audit/export", export, Permission::ReadAudit)
-        .describe("export_audit_log", "Streams the whole audit log, oldest first; needs a mesh-wide role.")
+    table.add(routes::GET_AUDIT_CHECKPOINT, checkpoint, Permission::ReadAudit);
+    table.add(routes::EXPORT_AUDIT_LOG, export, Permission::ReadAudit)
         .query::<api::AuditFormat>("format", "The format of the lines.")
         .returns_bytes(JSON_LINES);
 }
@@ -84,7 +71,9 @@ pub(super) async fn record_request(State(admin): SharedState, request: Request, 
     };
     let path = request.uri().path();
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
-    let sensitive = SENSITIVE_READS.into_iter().find(|(known, _action)| is_read && *known == path);
+    // The paths whose successful `GET` is recorded, with the action.
+    let reads = [(routes::DOWNLOAD_BACKUP.path, "backup.download"), (routes::EXPORT_AUDIT_LOG.path, "audit.export")];
+    let sensitive = reads.into_iter().find(|(known, _action)| is_read && *known == path);
     let scope = AuditScope::new(actor, settings::redact(&format!("{} {path}", request.method())));
     let response = AuditScope::enter(Some(scope.clone()), next.run(request)).await;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use central_api::routes;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -13,17 +14,15 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{ActorExtension, AdminState, SharedState};
 
 /// Chunks queued for the connection.
 const QUEUED_CHUNKS: usize = 8;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/backup", download, Permission::Administer)
-        .describe("download_backup", "Streams a backup; a failure midway ends it early, so verify the file.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::DOWNLOAD_BACKUP, download, Permission::Administer)
         .query::<bool>("local", "Whether to send this node's state without asking a majority.")
         .returns_bytes("application/octet-stream");
 }

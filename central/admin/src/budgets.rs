@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{Amount, BudgetId, Name, TenantName, UserHash, WallMs, WindowId};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{self, Permission, Reach};
 use central_core::catalog::IndexedCatalog;
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
@@ -19,7 +19,7 @@ use wire::catalog::{Budget, BudgetMode, BudgetScope, Catalog};
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
 use super::http::paging::{PAGE_LIMITS, QueryReader};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::http::signature::SchemaSource;
 use super::{ActorExtension, AdminState, Json, SharedState};
 
@@ -27,21 +27,15 @@ use super::{ActorExtension, AdminState, Json, SharedState};
 const SCOPES: [&str; 10] =
     ["tenant", "app", "key", "scenario", "model", "provider", "user", "shadow", "label", "mesh"];
 
-pub(super) fn routes(routes: &mut Routes) {
+pub(super) fn routes(table: &mut RouteTable) {
     let scopes = SchemaSource::Literal(json!({"type": "string", "enum": SCOPES}));
-    routes
-        .get("/v1/budgets", list, Permission::ReadUsage)
-        .describe(
-            "list_budget_accounts",
-            "Lists each budget's open window, with the edges that hold credit; without parameters, all at once.",
-        )
+    table.add(routes::LIST_BUDGET_ACCOUNTS, list, Permission::ReadUsage)
         .query::<TenantName>("tenant", "Only the budgets that pay for this tenant's requests alone.")
         .query::<Name>("key", "Only the budgets of this key, of its app and of its tenant.")
         .param("query", "scope", scopes, "Only the budgets with this kind of scope.")
         .query::<String>("prefix", "Only the budgets whose names start with this.")
         .query::<String>("cursor", "The `next` of the previous page.")
-        .page_limit(PAGE_LIMITS)
-        .returns::<api::BudgetsResponse>();
+        .page_limit(PAGE_LIMITS);
 }
 
 async fn list(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use base::NanoUsd;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission::{Operate, ReadMesh};
 use central_core::cache_purge::{CachePurge, PurgeScope};
 use central_core::{Command, ReplicatedState};
@@ -16,19 +16,15 @@ use wire::edge_query::{CacheCounts, EdgeQuery, RouteCacheCounts};
 
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::propose::ChangeStep;
 use super::{ActorExtension, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/cache", counts, ReadMesh)
-        .describe("get_cache", "Returns the sizes of the edges' caches, and their hits since they started.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_CACHE, counts, ReadMesh)
         .status(StatusCode::CONFLICT);
-    routes
-        .post("/v1/cache/purge", purge, Operate)
-        .describe("purge_cache", "Invalidates cached responses at every edge, as an epoch.");
+    table.add(routes::PURGE_CACHE, purge, Operate);
 }
 
 async fn counts(State(admin): SharedState) -> ApiResult<api::CacheResponse> {

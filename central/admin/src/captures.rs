@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::{ModelName, Name, Role};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::Permission::Administer;
 use central_core::audit::{AuditCategory, AuditEvent, AuditResult};
@@ -22,7 +22,7 @@ use wire::exchange;
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::http::signature::SchemaSource;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState, refusals, requests};
 
@@ -42,30 +42,17 @@ struct NodeReplies {
     absent: Vec<Name>,
 }
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.post("/v1/captures", start, Administer).describe(
-        "start_capture",
-        "Starts to record one tenant's raw upstream exchanges for a limited time.",
-    );
-    routes
-        .get("/v1/captures", list, Administer)
-        .describe("list_captures", "Lists the captures that the nodes keep, newest first.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::START_CAPTURE, start, Administer);
+    table.add(routes::LIST_CAPTURES, list, Administer)
         .status(StatusCode::CONFLICT);
-    routes
-        .get("/v1/captures/{id}", show, Administer)
-        .describe("get_capture", "Lists a capture's exchanges, without their headers and bodies.")
+    table.add(routes::GET_CAPTURE, show, Administer)
         .status(StatusCode::CONFLICT);
-    routes
-        .get("/v1/captures/{id}/requests/{request}", read, Administer)
-        .describe("get_captured_request", "Returns the raw exchanges of one request; the read is audited.")
+    table.add(routes::GET_CAPTURED_REQUEST, read, Administer)
         .status(StatusCode::CONFLICT)
         .path_params = vec![SchemaSource::of::<Name>(), requests::request_id_schema()];
-    routes
-        .post("/v1/captures/{id}/stop", stop, Administer)
-        .describe("stop_capture", "Stops a capture, and keeps its exchanges until they expire.");
-    routes
-        .delete("/v1/captures/{id}", delete, Administer)
-        .describe("delete_capture", "Stops a capture, and deletes its exchanges.");
+    table.add(routes::STOP_CAPTURE, stop, Administer);
+    table.add(routes::DELETE_CAPTURE, delete, Administer);
 }
 
 /// The name by which serving nodes know a wildcard's model; `None` for a configured one.

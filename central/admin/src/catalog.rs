@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::KeyHash;
 use bytes::Bytes;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{Denial, Permission};
 use central_core::catalog::limits::check_size;
 use central_core::plan::{ChangePlan, PlanContext, ResolvedChange, resolve};
@@ -19,36 +19,21 @@ use wire::catalog::{Catalog, CatalogObject, Change};
 use super::MAX_FILES_BODY_BYTES;
 use super::http::error::AdminError;
 use super::http::extract::{BufferedBody, JsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::propose::ChangeStep;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState, parse_json};
 
 /// Requests above this size, in bytes, are parsed one at a time.
 const LARGE_BODY_BYTES: usize = 1024 * 1024;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/plan", plan, Permission::ChangeConfig)
-        .describe("plan_files", "Returns the changes that applying the files would make, and their errors.")
-        .takes::<api::ApplyRequest>()
-        .returns::<api::PlanResponse>()
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::PLAN_FILES, plan, Permission::ChangeConfig)
         .max_body(MAX_FILES_BODY_BYTES);
-    routes
-        .post("/v1/apply", apply, Permission::ChangeConfig)
-        .describe("apply_files", "Applies configuration files atomically, as one epoch.")
-        .takes::<api::ApplyRequest>()
+    table.add(routes::APPLY_FILES, apply, Permission::ChangeConfig)
         .max_body(MAX_FILES_BODY_BYTES);
-    routes.post("/v1/rollback", roll_back, Permission::ChangeConfig).describe(
-        "roll_back",
-        "Restores an epoch or one object, or undoes one change; 409 if it would give access back unconfirmed.",
-    );
-    routes
-        .post("/v1/keys/{name}/revoke", revoke, Permission::ChangeConfig)
-        .describe("revoke_key", "Revokes a key's secret permanently.");
-    routes.post("/v1/level", raise_level, Permission::Administer).describe(
-        "raise_level",
-        "Raises the format level, once all central nodes and attached edges support it.",
-    );
+    table.add(routes::ROLL_BACK, roll_back, Permission::ChangeConfig);
+    table.add(routes::REVOKE_KEY, revoke, Permission::ChangeConfig);
+    table.add(routes::RAISE_LEVEL, raise_level, Permission::Administer);
 }
 
 async fn plan(

@@ -21,17 +21,13 @@ use tokio::sync::Semaphore;
 use super::RateLimiter;
 use super::http::connections::ConnectionSlot;
 use super::http::error::AdminError;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::http::signature::HandlerInput;
 use super::playground::RunningRequests;
 use crate::console_server::ConsoleListener;
 use crate::console_server::site::ConsoleSite;
 pub use listener::serve;
 
-const SIGN_IN_PATH: &str = "/v1/console/sign-in";
-const SESSION_PATH: &str = "/v1/console/session";
-const OIDC_START_PATH: &str = "/v1/console/oidc/start";
-const OIDC_CALLBACK_PATH: &str = "/v1/console/oidc/callback";
 
 /// The name of the cookie with a session's secret.
 const SESSION_COOKIE: &str = "session";
@@ -88,10 +84,10 @@ impl HandlerInput for Browser {}
 
 impl HandlerInput for Option<axum::Extension<Browser>> {}
 
-pub(super) fn routes(routes: &mut Routes) {
-    sign_in::routes(routes);
-    oidc::routes(routes);
-    login::routes(routes);
-    own_key::routes(routes);
-    personal_keys::routes(routes);
+pub(super) fn routes(table: &mut RouteTable) {
+    sign_in::routes(table);
+    oidc::routes(table);
+    login::routes(table);
+    own_key::routes(table);
+    personal_keys::routes(table);
 }

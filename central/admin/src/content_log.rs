@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use axum::Extension;
 use axum::extract::State;
 use base::{Name, TenantName, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission::{Administer, ReadContent};
 use central_core::audit::AuditCategory;
 use http::StatusCode;
@@ -20,19 +20,14 @@ use super::audit::tenant_event;
 use super::http::error::AdminError;
 use super::http::extract::{PathParams, QueryParams};
 use super::http::paging::QueryReader;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::requests::take_time;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 const DEFAULT_ENTRIES: u32 = 20;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/content/{tenant}", read, ReadContent)
-        .describe(
-            "read_content_log",
-            "Reads a tenant's content log, which is audited; 409 at a node outside its regions.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::READ_CONTENT_LOG, read, ReadContent)
         .query::<String>("request", "Only the entry of this request id.")
         .query::<Name>("key", "Only the entries of this key.")
         .query::<String>("since", "The earliest time: RFC 3339, Unix milliseconds, or an age such as `24h`.")
@@ -40,9 +35,7 @@ pub(super) fn routes(routes: &mut Routes) {
         .page_limit((DEFAULT_ENTRIES as usize, MAX_CONTENT_ENTRIES as usize))
         .status(StatusCode::CONFLICT)
         .status(StatusCode::UNPROCESSABLE_ENTITY);
-    routes
-        .delete("/v1/content/{tenant}", delete, Administer)
-        .describe("delete_content_log", "Deletes a tenant's content log; fails unless every edge confirms.");
+    table.add(routes::DELETE_CONTENT_LOG, delete, Administer);
 }
 
 async fn read(

@@ -5,7 +5,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::{Amount, Incarnation, Name, UserHash};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_consensus::ProposeError;
 use central_core::access::Permission;
 use central_core::ledger::{self, Decision, DecisionKind, IncarnationId, Ledger};
@@ -14,7 +14,7 @@ use wire::catalog::{BudgetScope, PERSONAL_APP};
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 /// Maximum number of proposals while the outcome is unknown.
@@ -33,24 +33,12 @@ pub(super) struct Justification {
     pub(super) reason: String,
 }
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.post("/v1/budgets/{name}/corrections", correct, Permission::CorrectLedger).describe(
-        "correct_budget",
-        "Corrects a budget's spending; 409 if a credit exceeds the amount spent.",
-    );
-    routes.post("/v1/edges/{name}/lost", declare_lost, Permission::CorrectLedger).describe(
-        "declare_edge_lost",
-        "Stops waiting for an edge, and reserves or refunds its credit; 409 while it is attached.",
-    );
-    routes
-        .get("/v1/crashes", crashes, Permission::ReadMesh)
-        .describe("list_crashes", "Lists the charged crashes of edges, newest first.");
-    routes
-        .post("/v1/edges/{name}/crashes/{life}/refund", refund_crash, Permission::CorrectLedger)
-        .describe("refund_crash", "Refunds the charges for the crash of one incarnation of an edge.");
-    routes
-        .get("/v1/decisions", decisions, Permission::ReadMesh)
-        .describe("list_decisions", "Lists operators' decisions about credit, newest first.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::CORRECT_BUDGET, correct, Permission::CorrectLedger);
+    table.add(routes::DECLARE_EDGE_LOST, declare_lost, Permission::CorrectLedger);
+    table.add(routes::LIST_CRASHES, crashes, Permission::ReadMesh);
+    table.add(routes::REFUND_CRASH, refund_crash, Permission::CorrectLedger);
+    table.add(routes::LIST_DECISIONS, decisions, Permission::ReadMesh);
 }
 
 async fn declare_lost(

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::{NanoUsd, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::Command;
 use central_core::access::Permission;
 use central_core::events::{DisplayCurrency, EventCommand};
@@ -11,22 +11,15 @@ use settings::decimal;
 
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-const PATH: &str = "/v1/currency";
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get(PATH, get, Permission::ReadUsage)
-        .describe("get_currency", "Returns the currency in which spend is shown.");
-    routes
-        .put(PATH, set, Permission::CorrectLedger)
-        .describe("set_currency", "Sets the display currency and its rate; the ledger stays in dollars.");
-    routes
-        .delete(PATH, clear, Permission::CorrectLedger)
-        .describe("clear_currency", "Shows spend in dollars again.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_CURRENCY, get, Permission::ReadUsage);
+    table.add(routes::SET_CURRENCY, set, Permission::CorrectLedger);
+    table.add(routes::CLEAR_CURRENCY, clear, Permission::CorrectLedger);
 }
 
 /// The currency as the API shows it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::State;
-use central_api::{DnsEdgeRow, DnsRecordRow, DnsResponse};
+use central_api::{routes, DnsEdgeRow, DnsRecordRow, DnsResponse};
 use central_core::ReplicatedState;
 use central_core::access::Permission::ReadMesh;
 use central_services::acme;
@@ -15,7 +15,7 @@ use wire::dns::DnsReport;
 use wire::edge_query::EdgeQuery;
 use wire::exchange::EDGE_QUERY;
 
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{ApiResult, Json, SharedState};
 
 /// An edge replies from memory.
@@ -23,13 +23,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Reports = BTreeMap<NodeAddr, DnsReport>;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/dns", status, ReadMesh)
-        .describe(
-            "get_dns",
-            "Returns the records that delegate the mesh's zone, and the edges in its answers.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_DNS, status, ReadMesh)
         .status(StatusCode::CONFLICT);
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::State;
-use central_api::{ApplyRequest, ChangeResponse, EditRequest};
+use central_api::{routes, ApplyRequest, ChangeResponse, EditRequest};
 use central_core::access::Permission;
 use central_core::plan::ResolvedChange;
 use central_core::plan::edit::{self, Assignment, LookupError};
@@ -18,7 +18,7 @@ use wire::catalog::{Catalog, ObjectId, Owner};
 use super::catalog::audit;
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::propose::ChangeStep;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
@@ -27,13 +27,9 @@ const MAX_ITEMS: usize = 10_000;
 /// Maximum length, in characters, of the summary in the audit log and in the default note.
 const MAX_SUMMARY_CHARS: usize = 200;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/delete", delete, Permission::ChangeConfig)
-        .describe("delete_objects", "Deletes objects of one kind; 422 lists those that still refer to them.");
-    routes
-        .post("/v1/set", set, Permission::ChangeConfig)
-        .describe("set_fields", "Sets fields of one object, and keeps its other fields and its secrets.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::DELETE_OBJECTS, delete, Permission::ChangeConfig);
+    table.add(routes::SET_FIELDS, set, Permission::ChangeConfig);
 }
 
 async fn delete(

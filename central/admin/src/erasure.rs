@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::{Feature, TenantName};
-use central_api::ChangeResponse;
+use central_api::{ChangeResponse, routes};
 use central_core::access::Permission::Administer;
 use central_core::tenants::retention::Erasure;
 use central_core::{Command, ReplicatedState};
@@ -12,17 +12,12 @@ use wire::catalog::ObjectId;
 
 use super::http::error::AdminError;
 use super::http::extract::PathParams;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .delete("/v1/retained/{tenant}", erase, Administer)
-        .describe(
-            "erase_retained_content",
-            "Lets edges erase what they keep of former tenants of a name, and what its present settings exclude.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::ERASE_RETAINED_CONTENT, erase, Administer)
         .status(StatusCode::CONFLICT);
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use base::KeyHash;
-use central_api::{GuardrailMatch, GuardrailTestRequest, GuardrailTestResponse};
+use central_api::{routes, GuardrailMatch, GuardrailTestRequest, GuardrailTestResponse};
 use central_core::access::Permission;
 use central_core::plan::edit::without_position;
 use central_core::{objects, yaml};
@@ -16,17 +16,14 @@ use wire::catalog::{Catalog, CatalogObject, Guardrail, ObjectKind};
 use super::catalog::sha256;
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{ApiResult, Json, SharedState};
 
-pub(super) const TEST_PATH: &str = "/v1/guardrails/test";
 const MAX_TEXT_BYTES: usize = 64 * 1024;
 const MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post(TEST_PATH, test_text, Permission::Administer)
-        .describe("test_guardrail", "Checks a text with a guardrail's rules, and changes nothing.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::TEST_GUARDRAIL, test_text, Permission::Administer)
         .max_body(MAX_REQUEST_BYTES);
 }
 

@@ -4,20 +4,18 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use base::Name;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::Permission::ReadMesh;
 use http::StatusCode;
 use wire::catalog::Catalog;
 use wire::edge_query::{EdgeQuery, GuardrailCounts};
 
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/guardrails", results, ReadMesh)
-        .describe("get_guardrail_results", "Counts the results of each guardrail since the edges started.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_GUARDRAIL_RESULTS, results, ReadMesh)
         .status(StatusCode::CONFLICT);
 }
 

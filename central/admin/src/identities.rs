@@ -10,7 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
 use axum::{Extension, Router};
 use base::{KeyHash, Name, RegionName, Role, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission;
 use central_core::audit::{AuditActor, AuditEvent};
 use central_core::identities::{IdentityCommand, IdentityRejection, TokenRecord, TokenTerms};
@@ -22,7 +22,7 @@ use wire::identity::IssuerTerms;
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, OptionalJsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
@@ -39,31 +39,15 @@ const MAX_TOKEN_HOSTS: usize = 7;
 /// Maximum size of the CA certificates and of the CA key, each, in bytes.
 const MAX_PEM_BYTES: usize = 16 * 1024;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/issuer", set_issuer, Permission::Administer)
-        .describe("delegate_ca", "Delegates the CA to central, which then signs certificates.");
-    routes
-        .delete("/v1/issuer", withdraw_issuer, Permission::Administer)
-        .describe("withdraw_ca", "Withdraws the CA from central.");
-    routes
-        .get("/v1/tokens", list_tokens, Permission::Administer)
-        .describe("list_join_tokens", "Lists the join tokens, without their secrets.");
-    routes
-        .post("/v1/tokens", create_token, Permission::Administer)
-        .describe("create_join_token", "Creates a token with which nodes join.");
-    routes
-        .delete("/v1/tokens/{id}", revoke_token, Permission::Administer)
-        .describe("revoke_join_token", "Revokes a join token.");
-    routes
-        .get("/v1/nodes", list_nodes, Permission::ReadMesh)
-        .describe("list_nodes", "Lists the known identities and their states.");
-    routes
-        .delete("/v1/nodes/{name}", remove_node, Permission::Administer)
-        .describe("remove_node", "Removes a stopped edge.");
-    routes
-        .post("/v1/nodes/{name}/revoke", revoke_node, Permission::Administer)
-        .describe("revoke_node", "Revokes the certificates of a node or an operator.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::DELEGATE_CA, set_issuer, Permission::Administer);
+    table.add(routes::WITHDRAW_CA, withdraw_issuer, Permission::Administer);
+    table.add(routes::LIST_JOIN_TOKENS, list_tokens, Permission::Administer);
+    table.add(routes::CREATE_JOIN_TOKEN, create_token, Permission::Administer);
+    table.add(routes::REVOKE_JOIN_TOKEN, revoke_token, Permission::Administer);
+    table.add(routes::LIST_NODES, list_nodes, Permission::ReadMesh);
+    table.add(routes::REMOVE_NODE, remove_node, Permission::Administer);
+    table.add(routes::REVOKE_NODE, revoke_node, Permission::Administer);
 }
 
 /// Checks the operator's certificate at each request, because a connection may outlast its revocation.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use base::{Epoch, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{self, Permission};
 use central_core::plan::{CatalogDiff, PlanAction};
 use central_core::yaml::RevokedSecrets as _;
@@ -15,20 +15,16 @@ use wire::control::NodeAddr;
 
 use super::http::error::AdminError;
 use super::http::extract::PathParams;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{AdminState, ApiResult, Json, SharedState};
 
 /// The time for a node to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn routes(routes: &mut Routes) {
+pub(super) fn routes(table: &mut RouteTable) {
     // The diff has no tenant filter, and only roles in the whole mesh have this permission.
-    routes
-        .get("/v1/epochs/{epoch}", epoch, Permission::ReadMesh)
-        .describe("get_epoch", "Returns what an epoch changed, and what undoing it would change.");
-    routes
-        .get("/v1/certificates", certificates, Permission::ReadMesh)
-        .describe("list_node_certificates", "Lists when the certificate of each central node and edge ends.");
+    table.add(routes::GET_EPOCH, epoch, Permission::ReadMesh);
+    table.add(routes::LIST_NODE_CERTIFICATES, certificates, Permission::ReadMesh);
 }
 
 async fn epoch(

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::{Name, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission;
 use central_core::catalog::limits::check_size;
 use central_core::keys::{self, KeyDefinition, Rotation, TenantDefinition};
@@ -22,7 +22,7 @@ use wire::catalog::{Catalog, CatalogObject, Change, Key, MintRecord, ObjectId};
 use super::auth::actor::Actor;
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, OptionalJsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::propose::ChangeStep;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
@@ -42,16 +42,11 @@ const MAX_REQUEST_BYTES: usize = 64 * 1024;
 /// The changes that issue a secret; `None` if an earlier request has made them.
 pub(super) type IssuePlan = Result<Option<Vec<Change>>, AdminError>;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/keys", create, Permission::ChangeConfig)
-        .describe("mint_key", "Mints a key with its limits and budget, and returns its secret once.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::MINT_KEY, create, Permission::ChangeConfig)
         .max_body(MAX_REQUEST_BYTES);
-    routes.post("/v1/keys/{name}/rotate", rotate, Permission::ChangeConfig).describe(
-        "rotate_key",
-        "Gives a minted key a new secret; the replaced one stays valid for an overlap.",
-    );
-    list::routes(routes);
+    table.add(routes::ROTATE_KEY, rotate, Permission::ChangeConfig);
+    list::routes(table);
 }
 
 async fn create(

@@ -95,7 +95,7 @@ use http::json::{Json, parse_json};
 pub use http::listener::serve;
 pub use http::openapi::openapi;
 pub use http::rate_limit::RateLimiter;
-use http::routes::Routes;
+use http::routes::RouteTable;
 pub use requests::{HistogramCache, LiveSearches};
 
 /// Four times the rate at which one caller must be able to mint keys.
@@ -156,55 +156,55 @@ type ActorExtension = axum::Extension<Actor>;
 type ApiResult<T> = Result<Json<T>, AdminError>;
 
 /// Every route of the API.
-fn route_table() -> Routes {
-    let mut routes = Routes::default();
-    reads::routes(&mut routes);
-    catalog::routes(&mut routes);
-    edit::routes(&mut routes);
-    revocations::routes(&mut routes);
-    verification::routes(&mut routes);
-    members::routes(&mut routes);
-    backup::routes(&mut routes);
-    removal::routes(&mut routes);
-    sources::routes(&mut routes);
-    recovery::routes(&mut routes);
-    credit::routes(&mut routes);
-    refusals::routes(&mut routes);
-    route_explain::routes(&mut routes);
-    regions::routes(&mut routes);
-    objects::routes(&mut routes);
-    access::routes(&mut routes);
-    auth::bearer::routes(&mut routes);
-    console::routes(&mut routes);
-    operators::routes(&mut routes);
-    playground::routes(&mut routes);
-    tokens::routes(&mut routes);
-    usage::routes(&mut routes);
-    currency::routes(&mut routes);
-    storage::routes(&mut routes);
-    webhooks::routes(&mut routes);
-    identities::routes(&mut routes);
-    inspect::routes(&mut routes);
-    presets::routes(&mut routes);
-    keys::routes(&mut routes);
-    people::routes(&mut routes);
-    budgets::routes(&mut routes);
-    rollouts::routes(&mut routes);
-    registration::routes(&mut routes);
-    requests::routes(&mut routes);
-    captures::routes(&mut routes);
-    cache::routes(&mut routes);
-    dns::routes(&mut routes);
-    limit_default::routes(&mut routes);
-    guardrails::routes(&mut routes);
-    guardrail_test::routes(&mut routes);
-    content_log::routes(&mut routes);
-    erasure::routes(&mut routes);
-    mcp::routes(&mut routes);
-    audit::routes(&mut routes);
-    live::routes(&mut routes);
-    http::openapi::routes(&mut routes);
-    routes
+fn route_table() -> RouteTable {
+    let mut table = RouteTable::default();
+    reads::routes(&mut table);
+    catalog::routes(&mut table);
+    edit::routes(&mut table);
+    revocations::routes(&mut table);
+    verification::routes(&mut table);
+    members::routes(&mut table);
+    backup::routes(&mut table);
+    removal::routes(&mut table);
+    sources::routes(&mut table);
+    recovery::routes(&mut table);
+    credit::routes(&mut table);
+    refusals::routes(&mut table);
+    route_explain::routes(&mut table);
+    regions::routes(&mut table);
+    objects::routes(&mut table);
+    access::routes(&mut table);
+    auth::bearer::routes(&mut table);
+    console::routes(&mut table);
+    operators::routes(&mut table);
+    playground::routes(&mut table);
+    tokens::routes(&mut table);
+    usage::routes(&mut table);
+    currency::routes(&mut table);
+    storage::routes(&mut table);
+    webhooks::routes(&mut table);
+    identities::routes(&mut table);
+    inspect::routes(&mut table);
+    presets::routes(&mut table);
+    keys::routes(&mut table);
+    people::routes(&mut table);
+    budgets::routes(&mut table);
+    rollouts::routes(&mut table);
+    registration::routes(&mut table);
+    requests::routes(&mut table);
+    captures::routes(&mut table);
+    cache::routes(&mut table);
+    dns::routes(&mut table);
+    limit_default::routes(&mut table);
+    guardrails::routes(&mut table);
+    guardrail_test::routes(&mut table);
+    content_log::routes(&mut table);
+    erasure::routes(&mut table);
+    mcp::routes(&mut table);
+    audit::routes(&mut table);
+    live::routes(&mut table);
+    http::openapi::routes(&mut table);
+    table
 }
 
 fn router(admin: Arc<AdminState>) -> Router {

@@ -3,24 +3,20 @@
 use axum::Extension;
 use axum::extract::State;
 use central_api as api;
-use central_api::LimitDefault;
+use central_api::{LimitDefault, routes};
 use central_core::Command;
 use central_core::access::Permission::{Administer, ReadMesh};
 use central_monitor::problems::count_unscoped;
 
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::propose::ChangeStep;
 use super::{ActorExtension, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/limits", read, ReadMesh)
-        .describe("get_limit_default", "Returns how limits without a scope are counted.");
-    routes
-        .post("/v1/limits", change, Administer)
-        .describe("set_limit_default", "Sets how limits without a scope are counted.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_LIMIT_DEFAULT, read, ReadMesh);
+    table.add(routes::SET_LIMIT_DEFAULT, change, Administer);
 }
 
 async fn read(State(admin): SharedState) -> ApiResult<api::LimitsResponse> {

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{IdError, ModelName, TenantName, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Principal};
 use central_monitor::live::{LiveFilter, SeriesRange, SubscribeError};
@@ -15,31 +15,23 @@ use serde_json::json;
 
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
-use super::http::routes::{Route, Routes};
+use super::http::routes::{Route, RouteTable};
 use super::http::signature::SchemaSource;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 const EVENT_STREAM: &str = "text/event-stream";
 
-pub(super) fn routes(routes: &mut Routes) {
-    let route = routes
-        .get("/v1/live", summary, Permission::ReadMesh)
-        .describe("get_live_summary", "Returns the state and traffic of the mesh, also without a majority.");
+pub(super) fn routes(table: &mut RouteTable) {
+    let route = table.add(routes::GET_LIVE_SUMMARY, summary, Permission::ReadMesh);
     describe_filters(route);
-    let route = routes
-        .get("/v1/live/events", events, Permission::ReadMesh)
-        .describe("stream_live_summaries", "Streams the live summary each second, for five minutes.")
+    let route = table.add(routes::STREAM_LIVE_SUMMARIES, events, Permission::ReadMesh)
         .returns_bytes(EVENT_STREAM);
     describe_filters(route);
     let ranges = SchemaSource::Literal(json!({"type": "string", "enum": ["hour", "day"], "default": "hour"}));
-    routes
-        .get("/v1/live/series", series, Permission::ReadMesh)
-        .describe("get_live_series", "Returns this node's memory of the last hour or day.")
+    table.add(routes::GET_LIVE_SERIES, series, Permission::ReadMesh)
         .param("query", "range", ranges, "An hour in steps of 10 s, or a day in steps of 1 min.")
         .query::<WallMs>("since", "Only points and marks after this time, in Unix milliseconds.");
-    routes
-        .get("/v1/problems", problems, Permission::ReadUsage)
-        .describe("list_problems", "Lists the problems that concern the caller, also without a majority.")
+    table.add(routes::LIST_PROBLEMS, problems, Permission::ReadUsage)
         .query::<bool>("history", "Adds the problems that closed in the past week.");
 }
 

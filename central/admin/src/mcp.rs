@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::State;
 use base::ModelName;
 use central_api as api;
-use central_api::McpToolState;
+use central_api::{McpToolState, routes};
 use central_core::Command;
 use central_core::access::Permission::{Administer, ReadMesh};
 use central_core::tool_approvals::ApprovalChange;
@@ -22,24 +22,20 @@ use wire::edge_query::{EdgeQuery, McpServerStatus, McpStatus, McpStatusQuery};
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams, QueryParams};
 use super::http::paging::QueryReader;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::propose::ChangeStep;
 use super::{ActorExtension, ApiResult, Json, SharedState};
 
 const NO_SERVER: &str = "no MCP server has that name; `portolan mcp tools` lists them";
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/mcp/servers", servers, ReadMesh)
-        .describe("list_mcp_servers", "Lists the MCP servers and their tools, as the edges know them.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_MCP_SERVERS, servers, ReadMesh)
         .query::<ModelName>("server", "Only this server, with the definitions of its tools.")
         .query::<bool>("refresh", "Whether the edges first fetch the lists again.")
         .status(StatusCode::NOT_FOUND)
         .status(StatusCode::CONFLICT);
-    routes
-        .post("/v1/mcp/servers/{name}/approvals", change_approvals, Administer)
-        .describe("change_tool_approvals", "Approves tools by their digests, or withdraws approvals.");
+    table.add(routes::CHANGE_TOOL_APPROVALS, change_approvals, Administer);
 }
 
 async fn servers(

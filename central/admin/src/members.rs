@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::{NodeId, Role};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_consensus::{AdmissionError, MemberChange, MemberError};
 use central_core::access::Permission;
 use settings::HostPort;
@@ -14,7 +14,7 @@ use wire::control::NodeAddr;
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 /// How long the operator's request waits for a new member to catch up.
@@ -28,20 +28,11 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/members", list, Permission::ReadMesh)
-        .describe("list_members", "Lists the members of central.");
-    routes.post("/v1/members", add, Permission::Administer).describe(
-        "add_member",
-        "Adds a learner, which becomes a voter once it has caught up, unless `no_vote` is set.",
-    );
-    routes
-        .delete("/v1/members/{id}", remove, Permission::Administer)
-        .describe("remove_member", "Removes a member permanently.");
-    routes
-        .post("/v1/members/transfer", transfer, Permission::Administer)
-        .describe("transfer_leadership", "Makes a voter the leader.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_MEMBERS, list, Permission::ReadMesh);
+    table.add(routes::ADD_MEMBER, add, Permission::Administer);
+    table.add(routes::REMOVE_MEMBER, remove, Permission::Administer);
+    table.add(routes::TRANSFER_LEADERSHIP, transfer, Permission::Administer);
 }
 
 async fn list(State(admin): SharedState) -> Json<api::MembersResponse> {

@@ -8,12 +8,12 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{ModelName, Name, TenantName};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::Permission;
 use central_core::objects::{self, ObjectPage, PageQuery};
 use http::header::ETAG;
-use http::{HeaderMap, StatusCode};
+use http::{Method, HeaderMap, StatusCode};
 use serde_json::json;
 use settings::redact;
 use wire::catalog::{ObjectId, ObjectKind, Owner};
@@ -22,7 +22,7 @@ use super::http::error::AdminError;
 use super::http::extract::{BufferedBody, PathParams, QueryParams};
 use super::http::openapi::config_name;
 use super::http::paging::{PAGE_LIMITS, QueryReader};
-use super::http::routes::{Content, Route, Routes};
+use super::http::routes::{Content, Route, RouteTable};
 use super::http::signature::{Components, SchemaSource, reference};
 use super::{ActorExtension, Json, SharedState};
 use write::{MAX_NOTE_CHARS, Verb};
@@ -32,60 +32,42 @@ type NameParams = PathParams<Vec<String>>;
 
 const ETAG_HEADER: (&str, &str) = ("ETag", "The version of the object, for `If-Match`. A dry run has none.");
 
-pub(super) fn routes(routes: &mut Routes) {
+pub(super) fn routes(table: &mut RouteTable) {
     for kind in ObjectKind::ALL {
-        read_routes(routes, kind);
-        write_routes(routes, kind);
+        read_routes(table, kind);
+        write_routes(table, kind);
     }
 }
 
-fn list_path(kind: ObjectKind) -> String {
-    format!("/v1/catalog/{}s", kind.as_str())
-}
-
-/// The path of one object, and the schemas of its parameters.
-fn object_path(kind: ObjectKind) -> (String, Vec<SchemaSource>) {
+/// The schemas of the parameters in the path of one object.
+fn name_schemas(kind: ObjectKind) -> Vec<SchemaSource> {
     let tenant = SchemaSource::of::<TenantName>();
     let name = SchemaSource::of::<Name>();
-    let (rest, schemas) = match kind {
-        ObjectKind::Tenant => ("{name}", vec![tenant]),
-        ObjectKind::Region => ("{name}", vec![SchemaSource::of::<base::RegionName>()]),
-        ObjectKind::App => ("{tenant}/{name}", vec![tenant, name]),
-        ObjectKind::Model | ObjectKind::Group | ObjectKind::Route => {
-            ("{*name}", vec![SchemaSource::of::<ModelName>()])
-        }
-        ObjectKind::Key
-        | ObjectKind::Provider
-        | ObjectKind::Budget
-        | ObjectKind::Issuer
-        | ObjectKind::Guardrail
-        | ObjectKind::Prompt
-        | ObjectKind::DnsZone
-        | ObjectKind::Integration
-        | ObjectKind::RoleBinding => ("{name}", vec![name]),
-    };
-    (format!("{}/{rest}", list_path(kind)), schemas)
+    match kind {
+        ObjectKind::Tenant => vec![tenant],
+        ObjectKind::Region => vec![SchemaSource::of::<base::RegionName>()],
+        ObjectKind::App => vec![tenant, name],
+        ObjectKind::Model | ObjectKind::Group | ObjectKind::Route => vec![SchemaSource::of::<ModelName>()],
+        _plain_name => vec![name],
+    }
 }
 
 fn object_content(kind: ObjectKind) -> Content {
     Content::json(SchemaSource::Literal(reference(&config_name(kind.as_str()))))
 }
 
-fn read_routes(routes: &mut Routes, kind: ObjectKind) {
+fn read_routes(table: &mut RouteTable, kind: ObjectKind) {
     let id = kind.as_str();
-    let noun = kind.as_str().replace('_', " ");
     let handler =
         move |admin: SharedState, by: ActorExtension, query: QueryParams| list(kind, admin, by, query);
     let owners = SchemaSource::Literal(json!({"type": "string", "enum": ["files", "api"]}));
-    let cursor = match object_path(kind).1.as_slice() {
+    let cursor = match name_schemas(kind).as_slice() {
         [name] => name.clone(),
         _of_app => SchemaSource::Literal(
             json!({"type": "string", "pattern": "^[A-Za-z0-9._-]{1,63}/[A-Za-z0-9._-]{1,63}$"}),
         ),
     };
-    let route = routes
-        .get(&list_path(kind), handler, Permission::ReadConfig)
-        .describe(&format!("list_{id}_objects"), &format!("Lists {noun}s by name."))
+    let route = table.add(routes::list_objects(kind), handler, Permission::ReadConfig)
         .page_limit(PAGE_LIMITS)
         .param("query", "cursor", cursor, "The `next` of the previous page.")
         .query::<String>("prefix", "Only the names that begin with this. An app's name is `TENANT/APP`.")
@@ -105,21 +87,17 @@ fn read_routes(routes: &mut Routes, kind: ObjectKind) {
         part: reference(&config_name(id)),
     }));
 
-    let (path, path_params) = object_path(kind);
     let handler = move |admin: SharedState, by: ActorExtension, name: NameParams, query: QueryParams| {
         read(kind, admin, by, name, query)
     };
-    let route = routes
-        .get(&path, handler, Permission::ReadConfig)
-        .describe(&format!("get_{id}_object"), &format!("Returns one {noun}, without secrets."));
-    route.path_params = path_params;
+    let route = table.add(routes::get_object(kind), handler, Permission::ReadConfig);
+    route.path_params = name_schemas(kind);
     route.response = Some(object_content(kind));
     route.headers.push(ETAG_HEADER);
 }
 
-fn write_routes(routes: &mut Routes, kind: ObjectKind) {
+fn write_routes(table: &mut RouteTable, kind: ObjectKind) {
     let noun = kind.as_str().replace('_', " ");
-    let (path, path_params) = object_path(kind);
     for verb in [Verb::Create, Verb::Replace, Verb::Patch, Verb::Delete] {
         let handler = move |admin: SharedState,
                             by: ActorExtension,
@@ -129,30 +107,23 @@ fn write_routes(routes: &mut Routes, kind: ObjectKind) {
                             body: BufferedBody| {
             write::handle((kind, verb), admin, by, (name, query), headers, body)
         };
-        let permission = Permission::ChangeConfig;
-        let (route, summary) = match verb {
-            Verb::Create => (
-                routes.post(&list_path(kind), handler, permission),
-                format!("Creates one {noun}, which the API owns."),
-            ),
+        let (method, summary) = match verb {
+            Verb::Create => (Method::POST, format!("Creates one {noun}, which the API owns.")),
             Verb::Replace => (
-                routes.put(&path, handler, permission),
-                format!(
-                    "Replaces one {noun}; omitted fields get their defaults, and omitted secrets are kept."
-                ),
+                Method::PUT,
+                format!("Replaces one {noun}; omitted fields get their defaults, and omitted secrets are kept."),
             ),
-            Verb::Patch => (
-                routes.patch(&path, handler, permission),
-                format!("Changes one {noun} by a JSON Merge Patch (RFC 7396)."),
-            ),
-            Verb::Delete => (
-                routes.delete(&path, handler, permission),
-                format!("Deletes one {noun}; 422 lists the objects that still refer to it."),
-            ),
+            Verb::Patch => (Method::PATCH, format!("Changes one {noun} by a JSON Merge Patch (RFC 7396).")),
+            Verb::Delete => {
+                (Method::DELETE, format!("Deletes one {noun}; 422 lists the objects that still refer to it."))
+            }
         };
-        let route = route.describe(&format!("{}_{}_object", verb.as_str(), kind.as_str()), &summary);
+        let path = if verb == Verb::Create { routes::list_objects(kind).path } else { routes::get_object(kind).path };
+        let name = format!("{}_{}_object", verb.as_str(), kind.as_str());
+        let declared = routes::Route::<(), api::ObjectChangeResponse>::new(method, path.into(), name, summary);
+        let route = table.add(declared, handler, Permission::ChangeConfig);
         if verb != Verb::Create {
-            route.path_params.clone_from(&path_params);
+            route.path_params = name_schemas(kind);
         }
         describe_write(route, kind, verb);
     }
@@ -161,7 +132,6 @@ fn write_routes(routes: &mut Routes, kind: ObjectKind) {
 fn describe_write(route: &mut Route, kind: ObjectKind, verb: Verb) {
     let note = SchemaSource::Literal(json!({"type": "string", "maxLength": MAX_NOTE_CHARS}));
     route
-        .returns::<api::ObjectChangeResponse>()
         .query::<bool>("dry_run", "Whether to validate and describe the change without making it.")
         .param("query", "note", note, "The reason, stored with the epoch.");
     route.request = match verb {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::Role;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::sources::SourceCommand;
 use central_core::access::{Grants, Permission};
 use central_core::audit::{AuditCategory, AuditEvent};
@@ -20,11 +20,10 @@ use mesh::pki::{self, IssuedCertificate};
 use super::audit::audit_actor;
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::http::signature::HandlerInput;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-const PATH: &str = "/v1/operator-certificates";
 const MAX_DAYS: u32 = 3_650;
 const MAX_REQUEST_BYTES: usize = 16 * 1024;
 
@@ -34,13 +33,8 @@ pub(super) struct ClientCertificate(pub(super) Arc<[u8]>);
 
 impl HandlerInput for Option<Extension<ClientCertificate>> {}
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post(PATH, sign, Permission::Administer)
-        .describe(
-            "sign_operator_certificate",
-            "Renews the caller's certificate, or issues another operator's.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::SIGN_OPERATOR_CERTIFICATE, sign, Permission::Administer)
         .max_body(MAX_REQUEST_BYTES);
 }
 

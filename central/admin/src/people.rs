@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use base::{Name, TenantName};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{ConsoleCommand, ImposedRestrictions, Permission};
 use central_core::keys::{self, personal};
 use central_core::yaml::{SourceFile, export_item};
@@ -17,11 +17,10 @@ use wire::catalog::{BudgetScope, Catalog, CatalogObject, Key, ObjectId, PERSONAL
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams, QueryParams};
 use super::http::paging::{PAGE_LIMITS, QueryReader};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::keys::{list, object};
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState, budgets};
 
-const PEOPLE_PATH: &str = "/v1/tenants/{tenant}/people";
 const MAX_REQUEST_BYTES: usize = 64 * 1024;
 const NOT_ENABLED: &str = "the tenant has no personal keys yet; turn them on with a budget for each person";
 
@@ -35,19 +34,13 @@ struct PersonalForms {
 
 type FormEdit<'a> = &'a (dyn Fn(&Catalog, &mut PersonalForms) -> Result<(), AdminError> + Sync);
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/tenants/{tenant}/personal-keys", set_terms, Permission::ChangeConfig)
-        .describe("set_personal_keys", "Turns a tenant's personal keys on, or changes their terms.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::SET_PERSONAL_KEYS, set_terms, Permission::ChangeConfig)
         .max_body(MAX_REQUEST_BYTES);
-    routes
-        .get(PEOPLE_PATH, list_people, Permission::ReadUsage)
-        .describe("list_people", "Lists the holders of a tenant's personal keys, with their spend.")
+    table.add(routes::LIST_PEOPLE, list_people, Permission::ReadUsage)
         .query::<String>("cursor", "The `next` of the previous page.")
         .page_limit(PAGE_LIMITS);
-    routes
-        .post(PEOPLE_PATH, set_person, Permission::ChangeConfig)
-        .describe("set_person", "Sets one person's budget, or removes or readmits the person.")
+    table.add(routes::SET_PERSON, set_person, Permission::ChangeConfig)
         .max_body(MAX_REQUEST_BYTES);
 }
 

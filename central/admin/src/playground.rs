@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use base::{Name, RegionName, Role};
-use central_api::PlaygroundRequest;
+use central_api::{PlaygroundRequest, routes};
 use central_core::ReplicatedState;
 use central_core::access::Permission;
 use central_core::audit::{AuditCategory, AuditEvent};
@@ -26,10 +26,9 @@ use wire::playground::{MAX_BODY_BYTES, RelayedHead, RelayedRequest};
 use super::audit::audit_actor;
 use super::http::error::AdminError;
 use super::http::extract::BufferedBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{Actor, ActorExtension, AdminState, SharedState, parse_json};
 
-const PATH: &str = "/v1/playground";
 /// Names the edge, and tells its response from an error of the admin API.
 const EDGE_HEADER: &str = "x-portolan-playground-edge";
 
@@ -95,11 +94,8 @@ impl Drop for RequestSlot {
     }
 }
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post(PATH, relay, Permission::ChangeConfig)
-        .describe("run_playground_request", "Sends a paid request as a key, and streams the edge's response.")
-        .takes::<PlaygroundRequest>()
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::RUN_PLAYGROUND_REQUEST, relay, Permission::ChangeConfig)
         .returns_bytes("text/event-stream")
         .headers
         .push((EDGE_HEADER, "The edge that responded. An error of the admin API itself lacks this header."));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::State;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission;
 use central_core::model_facts::{self, Service};
 use central_core::{ReplicatedState, plan, yaml};
@@ -13,29 +13,18 @@ use wire::catalog::network::ProxyChoice;
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{ApiResult, Json, SharedState};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_LIST_BYTES: usize = 8 * 1024 * 1024;
 const MAX_MODELS: usize = 2_000;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/presets", presets, Permission::ReadConfig)
-        .describe("list_presets", "Returns the fields that each preset of a provider or model stands for.");
-    routes.get("/v1/presets/{name}/models", known_models, Permission::ReadConfig).describe(
-        "list_known_models",
-        "Lists a preset's models in the model catalogue, with prices and limits.",
-    );
-    routes.get("/v1/catalogue-entries", stored_entries, Permission::ReadMesh).describe(
-        "list_catalogue_entries",
-        "Lists the catalogue's entries that the mesh's models have stored.",
-    );
-    routes.post("/v1/server-models", server_models, Permission::Administer).describe(
-        "list_server_models",
-        "Asks an OpenAI-compatible server for its models, from this central node.",
-    );
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_PRESETS, presets, Permission::ReadConfig);
+    table.add(routes::LIST_KNOWN_MODELS, known_models, Permission::ReadConfig);
+    table.add(routes::LIST_CATALOGUE_ENTRIES, stored_entries, Permission::ReadMesh);
+    table.add(routes::LIST_SERVER_MODELS, server_models, Permission::Administer);
 }
 
 fn all_presets() -> Result<BTreeMap<String, Value>, AdminError> {

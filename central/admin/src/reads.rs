@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::Revision;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{self, Permission, Reach};
 use central_core::ledger::{LeaseRow, LedgerRow};
 use central_core::{EpochRecord, ReplicatedState, yaml};
@@ -13,51 +13,24 @@ use central_services::ledger_scan;
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
 use super::http::paging::QueryReader;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{ActorExtension, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/catalog", catalog, Permission::ReadConfig)
-        .describe("get_catalog", "Returns every object in the form that `apply` reads, without secrets.")
-        .returns::<api::CatalogResponse>();
-    routes
-        .get("/v1/export", export, Permission::ReadMesh)
-        .describe("export_catalog", "Returns the configuration without defaults, minted keys and secrets.")
-        .returns::<api::CatalogResponse>();
-    routes
-        .get("/v1/epochs", epochs, Permission::ReadConfig)
-        .describe("list_epochs", "Lists the retained epochs, at most 64, newest first.");
-    routes
-        .get("/v1/propagation", propagation, Permission::ReadConfig)
-        .describe(
-            "get_propagation",
-            "Lists which edges have every change of the configuration, keys included.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_CATALOG, catalog, Permission::ReadConfig);
+    table.add(routes::EXPORT_CATALOG, export, Permission::ReadMesh);
+    table.add(routes::LIST_EPOCHS, epochs, Permission::ReadConfig);
+    table.add(routes::GET_PROPAGATION, propagation, Permission::ReadConfig)
         .query::<u64>("revision", "The `revision` of an earlier response, to ignore the changes since then.");
-    routes
-        .get("/v1/status", status, Permission::ReadMesh)
-        .describe("get_status", "Returns this node's view of the mesh, also without a majority.")
-        .returns::<api::StatusResponse>();
-    routes
-        .get("/metrics", metrics, Permission::ReadMesh)
-        .describe("get_metrics", "Returns this node's metrics.")
+    table.add(routes::GET_STATUS, status, Permission::ReadMesh);
+    table.add(routes::GET_METRICS, metrics, Permission::ReadMesh)
         .returns_bytes("text/plain")
         .returns_bytes("application/openmetrics-text");
-    routes
-        .get("/v1/ledger", ledger, Permission::ReadMesh)
-        .describe("get_ledger", "Returns the totals of each budget window, and whether they balance.")
+    table.add(routes::GET_LEDGER, ledger, Permission::ReadMesh)
         .query::<bool>("unbalanced", "Whether to list only the windows that do not balance.");
-    routes
-        .get("/v1/leases", leases, Permission::ReadMesh)
-        .describe("list_leases", "Lists the credit of each budget window at each incarnation of an edge.");
-    routes
-        .get("/v1/clocks", clocks, Permission::ReadMesh)
-        .describe("get_clocks", "Compares the wall clocks of central's members.");
-    routes.post("/v1/clocks/accept", accept_time, Permission::Administer).describe(
-        "accept_time",
-        "Declares the present time right after a jump, and sets the ledger back if it is ahead.",
-    );
+    table.add(routes::LIST_LEASES, leases, Permission::ReadMesh);
+    table.add(routes::GET_CLOCKS, clocks, Permission::ReadMesh);
+    table.add(routes::ACCEPT_TIME, accept_time, Permission::Administer);
 }
 
 async fn status(State(admin): SharedState) -> Result<Response, AdminError> {

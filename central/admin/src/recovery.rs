@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::{Era, Name, Role};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_consensus::{MemberSurvey, redial};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Principal};
@@ -20,23 +20,19 @@ use wire::exchange::EDGE_QUERY;
 
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::removal::refusal;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-pub(super) const PATH: &str = "/v1/recovery";
 
 const EDGE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_LOST_NAMES: usize = 1_024;
 
 type EdgeAnswers = BTreeMap<Name, Result<CentralContact, MeshError>>;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.post(PATH, recover, Permission::Administer).describe(
-        "recover_majority",
-        "Continues central with the members that answer; 409 while a majority lives. Needs a certificate.",
-    );
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::RECOVER_MAJORITY, recover, Permission::Administer);
 }
 
 async fn recover(

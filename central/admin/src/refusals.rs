@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::RequestId;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
 use central_monitor::status::refusals::RefusalSearch;
@@ -15,18 +15,14 @@ use super::auth::tenant_filter::filter_search;
 use super::budgets::account_status;
 use super::http::error::AdminError;
 use super::http::extract::PathParams;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::requests::request_id_schema;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/refusals/{request}", refusal, Permission::ReadUsage)
-        .describe("get_refusal", "Explains why an edge refused a request; 404 if no edge remembers it.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_REFUSAL, refusal, Permission::ReadUsage)
         .path_params = vec![request_id_schema()];
-    routes
-        .get("/v1/failures/{request}", failure, Permission::ReadUsage)
-        .describe("get_failure", "Returns a request's record in the edges' failure logs; needs no majority.")
+    table.add(routes::GET_FAILURE, failure, Permission::ReadUsage)
         .path_params = vec![request_id_schema()];
 }
 

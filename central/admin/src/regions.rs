@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::RegionName;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission;
 use central_core::catalog::rename::RegionRename;
 use central_core::regions::{LatchCause, Rollout, SteerCommand};
@@ -14,48 +14,23 @@ use wire::regions::{Latch, OrderKind, SiteName, TrafficOrder};
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::propose::ChangeStep;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/regions", list, Permission::ReadMesh)
-        .describe("get_regions", "Returns this node's view of sites, models and latches.");
-    routes
-        .get("/v1/regions/plan", plan, Permission::ReadMesh)
-        .describe("get_traffic_plan", "Returns the traffic weights by model, residency and region.");
-    routes
-        .post("/v1/regions/{site}/drain", drain, Permission::Operate)
-        .describe("drain_site", "Drains a region or a provider; 409 if requests would have nowhere to go.");
-    routes.post("/v1/regions/{site}/shift", shift, Permission::Operate).describe(
-        "shift_site",
-        "Moves traffic off a site at once; 409 if requests would have nowhere to go.",
-    );
-    routes
-        .post("/v1/regions/{site}/latch", latch, Permission::Operate)
-        .describe("latch_model", "Takes a model or a replica at a site out of service until it is returned.");
-    routes
-        .post("/v1/regions/{site}/return", return_site, Permission::Operate)
-        .describe("return_site", "Returns a site, or one model at it, to service.");
-    routes.post("/v1/regions/{site}/rename", rename, Permission::Administer).describe(
-        "rename_region",
-        "Renames a region in the configuration and in reports, as a step of `portolan serve --region`.",
-    );
-    routes
-        .get("/v1/placement", placement, Permission::ReadMesh)
-        .describe("get_placement", "Returns the fleets, their goals and the state of each placed model.");
-    routes
-        .post("/v1/placement/plan", propose, Permission::Operate)
-        .describe("plan_placement", "Proposes a placement, and changes nothing.");
-    routes.post("/v1/placement/apply", apply, Permission::Operate).describe(
-        "apply_placement",
-        "Applies a proposal's `rollout`; 409 if another was applied in between.",
-    );
-    routes
-        .post("/v1/placement/auto", auto, Permission::Operate)
-        .describe("set_auto_placement", "Turns automatic placement on or off.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_REGIONS, list, Permission::ReadMesh);
+    table.add(routes::GET_TRAFFIC_PLAN, plan, Permission::ReadMesh);
+    table.add(routes::DRAIN_SITE, drain, Permission::Operate);
+    table.add(routes::SHIFT_SITE, shift, Permission::Operate);
+    table.add(routes::LATCH_MODEL, latch, Permission::Operate);
+    table.add(routes::RETURN_SITE, return_site, Permission::Operate);
+    table.add(routes::RENAME_REGION, rename, Permission::Administer);
+    table.add(routes::GET_PLACEMENT, placement, Permission::ReadMesh);
+    table.add(routes::PLAN_PLACEMENT, propose, Permission::Operate);
+    table.add(routes::APPLY_PLACEMENT, apply, Permission::Operate);
+    table.add(routes::SET_AUTO_PLACEMENT, auto, Permission::Operate);
 }
 
 async fn list(State(admin): SharedState) -> Json<api::RegionsResponse> {

@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::CommandReply;
 use central_core::access::Permission;
 use central_core::registration::RegistrationCommand;
@@ -13,7 +13,7 @@ use wire::catalog::policy::registration::RegistrationToken;
 
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
@@ -22,16 +22,10 @@ const TOKEN_PREFIX: &str = "portolan-replica-";
 /// Maximum regions, networks and domains of a token, each.
 const MAX_RESTRICTIONS: usize = 32;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/replica-tokens", list, Permission::Administer)
-        .describe("list_replica_tokens", "Lists model servers' registration tokens, without their secrets.");
-    routes
-        .post("/v1/replica-tokens", create, Permission::Administer)
-        .describe("create_replica_token", "Creates a token with which model servers register.");
-    routes
-        .post("/v1/replica-tokens/revoke", revoke, Permission::Administer)
-        .describe("revoke_replica_token", "Revokes a registration token, and removes its replicas.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_REPLICA_TOKENS, list, Permission::Administer);
+    table.add(routes::CREATE_REPLICA_TOKEN, create, Permission::Administer);
+    table.add(routes::REVOKE_REPLICA_TOKEN, revoke, Permission::Administer);
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<Vec<api::ReplicaTokenRow>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::{Name, RegionName, Role};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission;
 use central_core::regions::SteerCommand;
 use central_core::removal::{MemberStep, NodeSet, Removal, RemovalCommand, stranded_calls};
@@ -16,7 +16,7 @@ use wire::regions::{OrderKind, SiteName};
 
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::machine_removal::member_step;
@@ -24,14 +24,9 @@ use crate::machine_removal::member_step;
 /// The time in which a drain moves all traffic.
 const DRAIN_DURATION: Duration = Duration::from_secs(30);
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/removals", list, Permission::ReadMesh)
-        .describe("list_removals", "Lists the removals of machines and regions that are in progress.");
-    routes.post("/v1/removals", begin, Permission::Administer).describe(
-        "begin_removal",
-        "Begins to remove and revoke a dead machine, or the nodes of a region after draining it.",
-    );
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_REMOVALS, list, Permission::ReadMesh);
+    table.add(routes::BEGIN_REMOVAL, begin, Permission::Administer);
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<Vec<api::PendingRemoval>> {

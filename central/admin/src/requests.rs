@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::WallMs;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{Permission, Reach};
 use futures_util::StreamExt as _;
 use http::StatusCode;
@@ -25,7 +25,7 @@ use wire::exchange;
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
 use super::http::paging::{PAGE_LIMITS, QueryReader};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::http::signature::SchemaSource;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState, usage};
 pub use histogram_cache::HistogramCache;
@@ -39,14 +39,9 @@ const RECEIPTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The range of a search without `from`, in milliseconds.
 const DEFAULT_RANGE_MS: u64 = 3_600_000;
 
-pub(super) fn routes(routes: &mut Routes) {
+pub(super) fn routes(table: &mut RouteTable) {
     const TIME: &str = "Unix milliseconds, an RFC 3339 time, or an age such as `15m`";
-    routes
-        .get("/v1/requests", search, Permission::ReadUsage)
-        .describe(
-            "search_requests",
-            "Searches requests at the edges and in the receipts, newest first; needs no majority.",
-        )
+    table.add(routes::SEARCH_REQUESTS, search, Permission::ReadUsage)
         .query::<String>("q", "Terms that must all match, such as `tenant:acme outcome:failed`.")
         .query::<String>(
             "from",
@@ -61,13 +56,8 @@ pub(super) fn routes(routes: &mut Routes) {
         .page_limit(PAGE_LIMITS)
         .status(StatusCode::CONFLICT)
         .status(StatusCode::UNPROCESSABLE_ENTITY);
-    for (path, id, summary) in [
-        ("/v1/requests/{request}", "get_request", "Returns one request's timeline, refusal and receipts."),
-        ("/v1/calls/{request}", "get_call", "Returns the same as `get_request`."),
-    ] {
-        routes
-            .get(path, lookup::show, Permission::ReadUsage)
-            .describe(id, summary)
+    for route in [routes::GET_REQUEST, routes::GET_CALL] {
+        table.add(route, lookup::show, Permission::ReadUsage)
             .status(StatusCode::CONFLICT)
             .path_params = vec![request_id_schema()];
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use central_api::{ChangeResponse, RevocationsRequest};
+use central_api::{routes, ChangeResponse, RevocationsRequest};
 use central_core::access::{self, Permission, RevocationContext};
 use central_core::yaml::{self, ReadOptions, ResolvedSecrets};
 use central_core::{CatalogChange, Command};
@@ -15,7 +15,7 @@ use wire::catalog::Catalog;
 use super::catalog::{audit, sha256};
 use super::http::error::AdminError;
 use super::http::extract::BufferedBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::propose::ChangeStep;
 use super::secrets::vault_references;
 use super::{
@@ -27,14 +27,8 @@ const VAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of objects that the response names.
 const MAX_NAMED: usize = 20;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/revocations", apply, Permission::Administer)
-        .describe(
-            "apply_revocations",
-            "Applies only what files revoke or narrow, whatever else in them conflicts.",
-        )
-        .takes::<RevocationsRequest>()
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::APPLY_REVOCATIONS, apply, Permission::Administer)
         .max_body(MAX_FILES_BODY_BYTES);
 }
 

@@ -5,7 +5,7 @@ use axum::extract::State;
 use base::{Name, WallMs};
 use canary::Findings;
 use central_api as api;
-use central_api::RolloutStatus;
+use central_api::{RolloutStatus, routes};
 use central_core::access::Permission;
 use central_core::rollouts::{
     RolloutChange, RolloutCommand, RolloutPhase, RolloutRecord, RolloutSpec, catalog, percent,
@@ -16,7 +16,7 @@ use wire::catalog::rollout::{CheckSettings, FULL_SHARE, RolloutCheck};
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, OptionalJsonBody, PathParams};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::propose::ChangeStep;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
@@ -29,29 +29,14 @@ const DEFAULT_MAX_HARM: f64 = 2.0;
 /// A change that shares its log entry with another epoch is refused, and proposed again.
 const MAX_PROPOSALS: usize = 8;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/rollouts", list, Permission::ReadMesh)
-        .describe("list_rollouts", "Lists the canary rollouts, newest first.");
-    routes.post("/v1/rollouts", start, Permission::Operate).describe(
-        "start_rollout",
-        "Starts a rollout; 409 if it does not fit the configuration or another one.",
-    );
-    routes
-        .get("/v1/rollouts/{name}", show, Permission::ReadMesh)
-        .describe("get_rollout", "Returns a rollout's state and the results of its checks.");
-    routes
-        .post("/v1/rollouts/{name}/share", set_share, Permission::Operate)
-        .describe("set_rollout_share", "Sets the canary's share in percent, and pauses the steps.");
-    routes
-        .post("/v1/rollouts/{name}/resume", resume, Permission::Operate)
-        .describe("resume_rollout", "Goes on with the steps.");
-    routes
-        .post("/v1/rollouts/{name}/promote", promote, Permission::Operate)
-        .describe("promote_rollout", "Promotes the canary; 409 if the step lacks the evidence.");
-    routes
-        .post("/v1/rollouts/{name}/abort", abort, Permission::Operate)
-        .describe("abort_rollout", "Aborts a rollout, also after its promotion.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_ROLLOUTS, list, Permission::ReadMesh);
+    table.add(routes::START_ROLLOUT, start, Permission::Operate);
+    table.add(routes::GET_ROLLOUT, show, Permission::ReadMesh);
+    table.add(routes::SET_ROLLOUT_SHARE, set_share, Permission::Operate);
+    table.add(routes::RESUME_ROLLOUT, resume, Permission::Operate);
+    table.add(routes::PROMOTE_ROLLOUT, promote, Permission::Operate);
+    table.add(routes::ABORT_ROLLOUT, abort, Permission::Operate);
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<api::RolloutsResponse> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::{BudgetId, Name, Role};
-use central_api::RouteExplainRequest;
+use central_api::{RouteExplainRequest, routes};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
 use mesh::MeshError;
@@ -18,10 +18,9 @@ use super::auth::tenant_filter::filter_explanation;
 use super::budgets::account_status;
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-pub(super) const EXPLAIN_PATH: &str = "/v1/route/explain";
 
 /// The time for one edge to answer, which includes its wait for the current configuration.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
@@ -30,10 +29,8 @@ const MAX_EDGES: usize = 3;
 /// The limit of the model's name, the path and the headers together, in bytes.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post(EXPLAIN_PATH, explain, Permission::ReadConfig)
-        .describe("explain_route", "Explains how an edge would route a request.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::EXPLAIN_ROUTE, explain, Permission::ReadConfig);
 }
 
 /// Needs no quorum, so that routing can be examined during an outage.

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::{Feature, Name, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::sources::{Credential, SourceCommand};
 use central_core::access::{Grants, Permission, Principal, TokenIdentity};
 use central_core::identities::IdentityCommand;
@@ -12,15 +12,13 @@ use settings::redact;
 
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 const MAX_REQUEST_BYTES: usize = 256 * 1024;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/credentials/transfer", transfer, Permission::Administer)
-        .describe("transfer_credentials", "Makes the caller the source of credentials that another created.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::TRANSFER_CREDENTIALS, transfer, Permission::Administer)
         .max_body(MAX_REQUEST_BYTES);
 }
 

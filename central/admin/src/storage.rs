@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::State;
 use base::{Name, Revision};
 use central_api as api;
-use central_api::GapState;
+use central_api::{GapState, routes};
 use central_core::Command;
 use central_core::access::Permission;
 use central_core::events::EventCommand;
@@ -14,18 +14,13 @@ use usage_store::ReceiptGap;
 
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.get("/v1/storage", get, Permission::ReadMesh).describe(
-        "get_storage",
-        "Returns each node's disk space, and the size and gaps of each usage store.",
-    );
-    routes
-        .post("/v1/storage/accept-gaps", accept, Permission::CorrectLedger)
-        .describe("accept_gaps", "Accepts the loss of receipts, so that reports of their period work again.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_STORAGE, get, Permission::ReadMesh);
+    table.add(routes::ACCEPT_GAPS, accept, Permission::CorrectLedger);
 }
 
 /// Needs no majority, which a full disk may have cost.

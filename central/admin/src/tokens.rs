@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use base::{KeyHash, Name, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{
     AdminToken, AdminTokenCommand, Grant, Grants, Permission, Principal, Reach, TokenIdentity,
 };
@@ -16,7 +16,7 @@ use wire::catalog::{AdminRole, Catalog, RoleBinding};
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams, QueryParams};
 use super::http::paging::{PAGE_LIMITS, QueryReader};
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
@@ -29,23 +29,14 @@ const DEFAULT_LIFETIME_S: u64 = 30 * 86_400;
 const MAX_LIFETIME_S: u64 = 366 * 86_400;
 const MAX_REQUEST_BYTES: usize = 16 * 1024;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/admin-tokens", list, Permission::ReadConfig)
-        .describe("list_admin_tokens", "Lists the admin API's tokens by name, without their secrets.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_ADMIN_TOKENS, list, Permission::ReadConfig)
         .query::<String>("tenant", "Only the tokens whose own role is in this tenant.")
         .query::<String>("cursor", "The `next` of the previous page.")
         .page_limit(PAGE_LIMITS);
-    routes
-        .post("/v1/admin-tokens", create, Permission::ChangeConfig)
-        .describe(
-            "create_admin_token",
-            "Creates a token within the caller's roles, and returns its secret once.",
-        )
+    table.add(routes::CREATE_ADMIN_TOKEN, create, Permission::ChangeConfig)
         .max_body(MAX_REQUEST_BYTES);
-    routes
-        .post("/v1/admin-tokens/{name}/revoke", revoke, Permission::ChangeConfig)
-        .describe("revoke_admin_token", "Revokes a token of the admin API for good.");
+    table.add(routes::REVOKE_ADMIN_TOKEN, revoke, Permission::ChangeConfig);
 }
 
 /// The hash of `credential`, if it has the form and the checksum of a token's secret.

@@ -27,12 +27,12 @@ use wire::calendar::BudgetTimeZone;
 use wire::catalog::{Catalog, Key, Tenant};
 
 pub(super) use self::report::totals;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_services::usage::Freshness;
 
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
-use super::http::routes::{Route, Routes};
+use super::http::routes::{Route, RouteTable};
 use super::{ActorExtension, ApiResult, Json, SharedState};
 
 /// Default and maximum number of receipts per page.
@@ -55,18 +55,16 @@ struct UsageParams {
     partial: bool,
 }
 
-pub(super) fn routes(routes: &mut Routes) {
-    report::routes(routes);
-    let route = routes
-        .get("/v1/receipts", receipts, Permission::ReadUsage)
-        .describe("list_receipts", "Lists receipts, newest first; a short page need not be the last.")
+pub(super) fn routes(table: &mut RouteTable) {
+    report::routes(table);
+    let route = table.add(routes::LIST_RECEIPTS, receipts, Permission::ReadUsage)
         .query::<String>("request", "Only the receipts of this request id.")
         .page_limit(RECEIPT_LIMITS);
     describe_filters(route);
-    export::routes(routes);
-    reprice::routes(routes);
-    spend::routes(routes);
-    store::routes(routes);
+    export::routes(table);
+    reprice::routes(table);
+    spend::routes(table);
+    store::routes(table);
 }
 
 fn describe_filters(route: &mut Route) {

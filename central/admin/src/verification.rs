@@ -1,20 +1,18 @@
 //! The admin handler that verifies a model.
 
 use axum::extract::State;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission;
 use central_services::verification::{Verifier, VerifyError};
 
 use super::http::error::AdminError;
 use super::http::extract::JsonBody;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/verify", verify, Permission::Operate)
-        .describe("verify_model", "Verifies a model with paid requests, which can take five minutes.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::VERIFY_MODEL, verify, Permission::Operate);
 }
 
 async fn verify(

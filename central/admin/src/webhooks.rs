@@ -2,21 +2,17 @@
 
 use axum::extract::State;
 use base::Name;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission;
 
 use super::http::error::AdminError;
 use super::http::extract::PathParams;
-use super::http::routes::Routes;
+use super::http::routes::RouteTable;
 use super::{ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/webhooks", list, Permission::ReadMesh)
-        .describe("list_webhooks", "Lists the webhooks with their state of delivery, and the last events.");
-    routes
-        .post("/v1/webhooks/{name}/test", test, Permission::Operate)
-        .describe("test_webhook", "Sends a test event from this node, and reports the result.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::LIST_WEBHOOKS, list, Permission::ReadMesh);
+    table.add(routes::TEST_WEBHOOK, test, Permission::Operate);
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<api::WebhooksResponse> {

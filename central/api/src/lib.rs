@@ -33,6 +33,7 @@ mod removal;
 mod requests;
 mod rollouts;
 mod route;
+pub mod routes;
 mod sign_in;
 mod spend;
 mod statement;

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use base::Mono;
 use bytes::Bytes;
+use central_api::routes::Route;
 use central_api::{ErrorResponse, MEMBERS_HEADER};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -190,36 +191,25 @@ impl AdminClient {
         nodes
     }
 
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
-        self.request(Method::GET, path, Bytes::new()).await
+    /// Calls a route that takes no body.
+    pub async fn call<R: DeserializeOwned>(&self, route: Route<(), R>) -> Result<R, CliError> {
+        self.request(route.method, &route.path, Bytes::new()).await
     }
 
-    pub async fn post<T: DeserializeOwned>(
+    /// Calls a route with a body.
+    pub async fn send<Q: Serialize + Sync, R: DeserializeOwned>(
         &self,
-        path: &str,
-        body: &(impl Serialize + Sync),
-    ) -> Result<T, CliError> {
+        route: Route<Q, R>,
+        body: &Q,
+    ) -> Result<R, CliError> {
         let body = serde_json::to_vec(body).map_err(CliError::local)?;
-        self.request(Method::POST, path, body.into()).await
+        self.request(route.method, &route.path, body.into()).await
     }
 
-    pub(crate) async fn put<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &(impl Serialize + Sync),
-    ) -> Result<T, CliError> {
-        let body = serde_json::to_vec(body).map_err(CliError::local)?;
-        self.request(Method::PUT, path, body.into()).await
-    }
-
-    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
-        self.request(Method::DELETE, path, Bytes::new()).await
-    }
-
-    /// Begins a `GET` whose response is streamed instead of buffered.
-    pub async fn download(&self, path: &str) -> Result<Download, CliError> {
-        let request = AdminRequest { method: Method::GET, path, body: Bytes::new(), is_download: true };
-        Ok(Box::pin(self.send(&request)).await?.rest)
+    /// Calls a route whose response is streamed instead of buffered.
+    pub async fn download(&self, route: Route<(), ()>) -> Result<Download, CliError> {
+        let request = AdminRequest { method: route.method, path: &route.path, body: Bytes::new(), is_download: true };
+        Ok(Box::pin(self.perform(&request)).await?.rest)
     }
 
     async fn request<T: DeserializeOwned>(
@@ -229,12 +219,12 @@ impl AdminClient {
         body: Bytes,
     ) -> Result<T, CliError> {
         let request = AdminRequest { method, path, body, is_download: false };
-        let NodeResponse { body, rest: Download { node, .. }, .. } = Box::pin(self.send(&request)).await?;
+        let NodeResponse { body, rest: Download { node, .. }, .. } = Box::pin(self.perform(&request)).await?;
         serde_json::from_slice(&body)
             .map_err(|error| CliError::local(format!("{node} sent an unexpected response: {error}")))
     }
 
-    async fn send(&self, request: &AdminRequest<'_>) -> Result<NodeResponse, CliError> {
+    async fn perform(&self, request: &AdminRequest<'_>) -> Result<NodeResponse, CliError> {
         let sending = Box::pin(self.try_nodes(request));
         let Some(started) = self.started else { return sending.await };
         tokio::select! {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use central_api::routes;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -118,8 +119,8 @@ async fn operator(admin: &AdminState, name: &Name, issued: WallMs) -> Result<Pri
 
 /// Whether a request changes nothing.
 pub(crate) fn is_read(request: &Request) -> bool {
-    let with_body = [crate::route_explain::EXPLAIN_PATH, crate::guardrail_test::TEST_PATH];
-    request.method().is_safe() || with_body.contains(&request.uri().path())
+    let with_body = [routes::EXPLAIN_ROUTE.path, routes::TEST_GUARDRAIL.path];
+    request.method().is_safe() || with_body.contains(&request.uri().path().into())
 }
 
 /// Runs a request with the roles of `principal`.
@@ -135,7 +136,7 @@ pub(crate) async fn run_as(
     next: Next,
 ) -> Result<Response, AdminError> {
     let is_read = is_read(&request);
-    let is_recovery = request.uri().path() == crate::recovery::PATH;
+    let is_recovery = request.uri().path() == routes::RECOVER_MAJORITY.path;
     if !is_read && !is_recovery && !admin.overview.sessions.has_quorum() {
         admin.consensus.read_index().await?;
     }

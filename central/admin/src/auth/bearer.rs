@@ -14,7 +14,7 @@ use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use base::{GenerationCache, KeyHash, Mono, Name, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::{AdminTokenCommand, Permission, Principal};
 use central_core::audit::{AuditActor, AuditEvent};
@@ -27,13 +27,10 @@ use wire::catalog::Catalog;
 use super::actor::{self, Actor};
 use crate::http::connections::ConnectionSlot;
 use crate::http::error::AdminError;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::{AdminState, Json, SharedState, tokens};
 
 /// This path and the next two need no credentials.
-const SIGN_IN_PATH: &str = "/v1/sign-in";
-pub(crate) const LOGIN_START_PATH: &str = "/v1/sign-in/start";
-pub(crate) const LOGIN_FINISH_PATH: &str = "/v1/sign-in/finish";
 
 /// Begins the secret of a session of `portolan auth login`. A browser's secret lacks it, and so is no bearer token.
 pub(crate) const SESSION_PREFIX: &str = "portolan-session-";
@@ -114,10 +111,8 @@ pub(crate) enum BearerError {
     NoQuorum,
 }
 
-pub(crate) fn routes(routes: &mut Routes) {
-    routes
-        .get(SIGN_IN_PATH, sign_in_options, Permission::Authenticated)
-        .describe("get_sign_in", "Lists the issuers at which operators can sign in; needs no credentials.")
+pub(crate) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_SIGN_IN, sign_in_options, Permission::Authenticated)
         .public();
 }
 
@@ -161,8 +156,8 @@ pub(crate) async fn run(
     next: Next,
 ) -> Response {
     let is_login = request.method() == Method::POST
-        && [LOGIN_START_PATH, LOGIN_FINISH_PATH].contains(&request.uri().path());
-    if is_login || (request.method() == Method::GET && request.uri().path() == SIGN_IN_PATH) {
+        && [routes::START_SIGN_IN.path, routes::FINISH_SIGN_IN.path].contains(&request.uri().path().into());
+    if is_login || (request.method() == Method::GET && request.uri().path() == routes::GET_SIGN_IN.path) {
         request.extensions_mut().insert(Stranger(peer));
         admin.host.sleep(STRANGER_DELAY).await;
         return next.run(request).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::{Query, State};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::{ConsoleCommand, ConsoleCredential, Permission};
 use central_core::audit::{AuditActor, AuditEvent};
@@ -15,12 +15,12 @@ use http::{HeaderMap, Uri};
 
 use super::issuer::failed;
 use super::sign_in::new_secret;
-use crate::auth::bearer::{self, LOGIN_FINISH_PATH, LOGIN_START_PATH, SESSION_PREFIX, Stranger};
+use crate::auth::bearer::{self, SESSION_PREFIX, Stranger};
 use crate::console_server::DEFAULT_SESSION_S;
 use crate::http::connections::network;
 use crate::http::error::AdminError;
 use crate::http::extract::JsonBody;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::http::signature::HandlerInput;
 use crate::{AdminState, ApiResult, Json, SharedState};
 
@@ -30,20 +30,14 @@ type Caller = Option<Extension<Stranger>>;
 
 impl HandlerInput for Caller {}
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post(LOGIN_START_PATH, start, Permission::Authenticated)
-        .describe("start_sign_in", "Begins a sign-in at an issuer; only without a certificate.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::START_SIGN_IN, start, Permission::Authenticated)
         .max_body(MAX_REQUEST_BYTES)
         .public();
-    routes
-        .post(LOGIN_FINISH_PATH, finish, Permission::Authenticated)
-        .describe("finish_sign_in", "Exchanges an issuer's code for a session; only without a certificate.")
+    table.add(routes::FINISH_SIGN_IN, finish, Permission::Authenticated)
         .max_body(MAX_REQUEST_BYTES)
         .public();
-    routes
-        .delete("/v1/sign-in/session", sign_out, Permission::Authenticated)
-        .describe("delete_sign_in_session", "Ends the session of the request's bearer token.");
+    table.add(routes::DELETE_SIGN_IN_SESSION, sign_out, Permission::Authenticated);
 }
 
 async fn start(

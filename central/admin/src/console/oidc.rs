@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use central_api::routes;
 use axum::extract::State;
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use base::Name;
@@ -19,11 +20,11 @@ use signing::oauth2::form;
 
 use super::issuer::failed;
 use super::sign_in::new_secret;
-use super::{Browser, OIDC_CALLBACK_PATH, OIDC_START_PATH};
+use super::Browser;
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
 use crate::http::paging::QueryReader;
-use crate::http::routes::{Route, Routes};
+use crate::http::routes::{Route, RouteTable};
 use crate::{AdminState, SharedState};
 
 /// The name of the cookie with a [`PendingSignIn`].
@@ -43,24 +44,16 @@ struct PendingSignIn {
     next: String,
 }
 
-pub(super) fn routes(routes: &mut Routes) {
+pub(super) fn routes(table: &mut RouteTable) {
     let redirects = |route: &mut Route| {
         route.returns_bytes("text/plain").public().successes = vec![StatusCode::SEE_OTHER];
     };
     redirects(
-        routes
-            .get(OIDC_START_PATH, start, Permission::Authenticated)
-            .describe(
-                "start_console_sign_in",
-                "Redirects a browser to an issuer; only at the console's listener.",
-            )
+        table.add(routes::START_CONSOLE_SIGN_IN, start, Permission::Authenticated)
             .query::<Name>("issuer", "The issuer, if the mesh has several.")
             .query::<String>("next", "The console's page to return to, such as `/spend`."),
     );
-    redirects(routes.get(OIDC_CALLBACK_PATH, callback, Permission::Authenticated).describe(
-        "finish_console_sign_in",
-        "Takes an issuer's redirect, and sets the cookie of a new session; only at the console's listener.",
-    ));
+    redirects(table.add(routes::FINISH_CONSOLE_SIGN_IN, callback, Permission::Authenticated));
 }
 
 async fn start(
@@ -145,7 +138,7 @@ impl AdminState {
 }
 
 fn redirect_uri(browser: &Browser) -> String {
-    format!("{}{}", browser.url, OIDC_CALLBACK_PATH.trim_start_matches('/'))
+    format!("{}{}", browser.url, routes::FINISH_CONSOLE_SIGN_IN.path.trim_start_matches('/'))
 }
 
 /// A page that can stand in a fragment; the first page in place of any other.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use base::{ModelName, TenantName, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{Grant, Permission, Principal, Reach, is_visible_id};
 use central_core::keys::personal;
 use time::OffsetDateTime;
@@ -16,20 +16,15 @@ use crate::auth::actor::Actor;
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
 use crate::http::paging::QueryReader;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState, budgets, keys, usage};
 
 pub(super) const DEFAULT_DAYS: u64 = 30;
 const MAX_DAYS: u64 = 366;
 const DAY_MS: u64 = 86_400_000;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/me/key", own_key, Permission::Authenticated)
-        .describe(
-            "get_own_key",
-            "Returns the budgets and the usage of the API key that signed in to the console.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_OWN_KEY, own_key, Permission::Authenticated)
         .query::<u64>("days", "The number of days of usage, including today: 30 by default, and at most 366.")
         .status(http::StatusCode::UNPROCESSABLE_ENTITY);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use base::{Name, TenantName, UserHash};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_consensus::AuditScope;
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Principal};
@@ -18,26 +18,16 @@ use crate::audit::audit_actor;
 use crate::auth::actor::Actor;
 use crate::http::error::AdminError;
 use crate::http::extract::PathParams;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::keys::secret::GeneratedSecret;
 use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState, budgets, keys};
 
-const PATH: &str = "/v1/me/tenants/{tenant}/keys";
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.get(PATH, show, Permission::Authenticated).describe(
-        "get_personal_keys",
-        "Returns the caller's personal keys, budgets, usage and latest requests.",
-    );
-    routes
-        .post(PATH, create, Permission::Authenticated)
-        .describe("mint_personal_key", "Mints a personal key for the caller, and returns its secret once.");
-    routes
-        .delete("/v1/me/keys/{name}", revoke, Permission::Authenticated)
-        .describe("revoke_personal_key", "Revokes one of the caller's personal keys.");
-    routes
-        .post("/v1/me/renewal", renew, Permission::Authenticated)
-        .describe("renew_personal_keys", "Renews the caller's personal keys, as a sign-in does.");
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_PERSONAL_KEYS, show, Permission::Authenticated);
+    table.add(routes::MINT_PERSONAL_KEY, create, Permission::Authenticated);
+    table.add(routes::REVOKE_PERSONAL_KEY, revoke, Permission::Authenticated);
+    table.add(routes::RENEW_PERSONAL_KEYS, renew, Permission::Authenticated);
 }
 
 async fn show(

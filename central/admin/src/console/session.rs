@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use central_api::routes;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -14,13 +15,11 @@ use http::HeaderMap;
 use http::header::ORIGIN;
 
 use super::listener::is_event_stream;
-use super::{Browser, OIDC_CALLBACK_PATH, OIDC_START_PATH, SESSION_PATH, SIGN_IN_PATH};
+use super::Browser;
 use crate::auth::{actor, bearer};
 use crate::http::error::AdminError;
 use crate::{AdminState, SharedState};
 
-/// The paths that need no session.
-const PUBLIC_PATHS: [&str; 4] = [SIGN_IN_PATH, SESSION_PATH, OIDC_START_PATH, OIDC_CALLBACK_PATH];
 
 /// Another site can send this header only after a CORS preflight, which the listener never grants.
 const CONSOLE_HEADER: &str = "x-portolan-console";
@@ -32,7 +31,9 @@ pub(super) async fn authenticate(
     request: Request,
     next: Next,
 ) -> Result<Response, AdminError> {
-    let is_public = PUBLIC_PATHS.contains(&request.uri().path());
+    // The paths that need no session.
+    let public_paths = [routes::GET_CONSOLE_SIGN_IN.path, routes::CREATE_CONSOLE_SESSION.path, routes::START_CONSOLE_SIGN_IN.path, routes::FINISH_CONSOLE_SIGN_IN.path];
+    let is_public = public_paths.contains(&request.uri().path().into());
     if !is_public && browser.session.is_none() && bearer::credential(request.headers()).is_some() {
         return Ok(Box::pin(bearer::run(&admin, &browser.slot, browser.peer, request, next)).await);
     }

@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{KeyHash, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::{ConsoleCommand, ConsoleCredential, Permission, Principal};
 use central_core::audit::{AuditActor, AuditEvent};
 use central_core::{Command, CommandReply, ReplicatedState};
@@ -18,14 +18,14 @@ use http::header::SET_COOKIE;
 use runtime::Host;
 use wire::catalog::{Catalog, Key};
 
-use super::{Browser, SESSION_COOKIE, SESSION_PATH, SIGN_IN_PATH, SIGN_INS_PER_S};
+use super::{Browser, SESSION_COOKIE, SIGN_INS_PER_S};
 use crate::audit::audit_actor;
 use crate::auth::actor::Actor;
 use crate::auth::bearer::{self, STRANGER_DELAY};
 use crate::http::connections::network;
 use crate::http::error::AdminError;
 use crate::http::extract::{JsonBody, OptionalJsonBody};
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::operators::ClientCertificate;
 use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
@@ -40,28 +40,15 @@ pub(super) struct StartedSession {
     shown: api::ConsoleSession,
 }
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/console/links", create_link, Permission::Authenticated)
-        .describe("create_console_link", "Creates a link that signs one browser in as the caller.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::CREATE_CONSOLE_LINK, create_link, Permission::Authenticated)
         .max_body(MAX_REQUEST_BYTES);
-    routes
-        .get(SIGN_IN_PATH, options, Permission::Authenticated)
-        .describe("get_console_sign_in", "Lists the ways to sign in; only at the console's listener.")
+    table.add(routes::GET_CONSOLE_SIGN_IN, options, Permission::Authenticated)
         .public();
-    routes
-        .post(SESSION_PATH, sign_in, Permission::Authenticated)
-        .describe(
-            "create_console_session",
-            "Sets the cookie of a new session; only at the console's listener.",
-        )
-        .returns::<api::ConsoleSession>()
+    table.add(routes::CREATE_CONSOLE_SESSION, sign_in, Permission::Authenticated)
         .max_body(MAX_REQUEST_BYTES)
         .public();
-    routes
-        .delete(SESSION_PATH, sign_out, Permission::Authenticated)
-        .describe("delete_console_session", "Ends the cookie's session; only at the console's listener.")
-        .returns::<api::SignedOut>()
+    table.add(routes::DELETE_CONSOLE_SESSION, sign_out, Permission::Authenticated)
         .public();
 }
 

@@ -9,14 +9,14 @@ use std::sync::LazyLock;
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use central_api::ErrorResponse;
+use central_api::{ErrorResponse, routes};
 use central_core::access::Permission;
 use http::Method;
 use http::header::CONTENT_TYPE;
 use serde_json::{Map, Value, json};
 
 use super::error::AdminError;
-use super::routes::{Content, JSON, Route, Routes};
+use super::routes::{Content, JSON, Route, RouteTable};
 use super::signature::Components;
 use crate::{SharedState, route_table};
 pub(crate) use schemas::{CONFIG_SCHEMA, config_name};
@@ -53,11 +53,8 @@ pub fn openapi() -> &'static str {
     DOCUMENT.as_str()
 }
 
-pub(crate) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/openapi.json", serve, Permission::Authenticated)
-        .describe("get_openapi", "Returns this document.")
-        .returns::<Value>();
+pub(crate) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_OPENAPI, serve, Permission::Authenticated);
 }
 
 async fn serve(State(admin): SharedState) -> Result<Response, AdminError> {
@@ -65,9 +62,9 @@ async fn serve(State(admin): SharedState) -> Result<Response, AdminError> {
     Ok(([(CONTENT_TYPE, JSON)], document).into_response())
 }
 
-fn build(routes: &Routes, components: &mut Components) -> Value {
+fn build(table: &RouteTable, components: &mut Components) -> Value {
     let mut paths = BTreeMap::<String, Map<String, Value>>::new();
-    for route in routes.iter() {
+    for route in table.iter() {
         let methods = paths.entry(route.path.replace("{*", "{")).or_default();
         methods.insert(route.method.as_str().to_ascii_lowercase(), operation(route, components));
     }

@@ -1,6 +1,7 @@
-//! The declaration of routes. One declaration yields the route of the server, its permission check and its entry in the
+//! The table of served routes. One entry yields the route of the server, its permission check and its part of the
 //! OpenAPI document, so none of them can exist without the others.
 
+use std::any::TypeId;
 use std::sync::Arc;
 
 use axum::Router;
@@ -24,7 +25,7 @@ pub(crate) const JSON: &str = "application/json";
 
 /// A list of routes.
 #[derive(Default)]
-pub(crate) struct Routes(Vec<Route>);
+pub(crate) struct RouteTable(Vec<Route>);
 
 /// One method on one path.
 pub(crate) struct Route {
@@ -72,67 +73,55 @@ impl Content {
     pub(crate) fn json(schema: SchemaSource) -> Self {
         Self { media_types: vec![JSON], schema }
     }
-}
 
-/// A route that lacks its name.
-#[must_use = "a route is served only after `describe`"]
-pub(crate) struct UnnamedRoute<'a> {
-    routes: &'a mut Vec<Route>,
-    route: Route,
+    fn of<T: ToSchema + 'static>() -> Option<Self> {
+        (TypeId::of::<T>() != TypeId::of::<()>()).then(|| Self::json(SchemaSource::of::<T>()))
+    }
 }
 
 /// A handler without its type. For each type, axum would build a stack of services, and at every layer the compiler
 /// would prove again that the whole state is `Send`.
 type ErasedHandler = Arc<dyn Fn(Request, Arc<AdminState>) -> BoxFuture<'static, Response> + Send + Sync>;
 
-fn serve(method: MethodFilter, handler: ErasedHandler) -> MethodRouter<Arc<AdminState>> {
-    on(method, move |State(state), request: Request| handler(request, state))
+fn serve(method: &Method, handler: ErasedHandler) -> MethodRouter<Arc<AdminState>> {
+    let handle = move |State(state), request: Request| handler(request, state);
+    MethodFilter::try_from(method.clone()).map(|method| on(method, handle)).unwrap_or_default()
 }
 
-macro_rules! methods {
-    ($($function:ident $method:ident),*) => { $(
-        pub(crate) fn $function<H, T, Args>(&mut self, path: &str, handler: H, permission: Permission) -> UnnamedRoute<'_>
-        where
-            H: Handler<T, Arc<AdminState>, Future = BoxFuture<'static, Response>> + Signature<Args>,
-            T: 'static,
-        {
-            let describe = <H as Signature<Args>>::describe;
-            let handler: ErasedHandler = Arc::new(move |request, state| handler.clone().call(request, state));
-            self.declare(Method::$method, path, serve(MethodFilter::$method, handler), permission, describe)
-        }
-    )* };
-}
-
-impl Routes {
-    methods!(get GET, post POST, put PUT, patch PATCH, delete DELETE);
-
-    fn declare(
+impl RouteTable {
+    /// Serves a route with a handler whose bodies have the route's types.
+    pub(crate) fn add<H, T, Args, Q, R>(
         &mut self,
-        method: Method,
-        path: &str,
-        handler: MethodRouter<Arc<AdminState>>,
+        route: central_api::routes::Route<Q, R>,
+        handler: H,
         permission: Permission,
-        describe: fn(&mut Route),
-    ) -> UnnamedRoute<'_> {
-        let mut route = Route {
-            handler,
-            method,
-            path: path.to_owned(),
+    ) -> &mut Route
+    where
+        H: Handler<T, Arc<AdminState>, Future = BoxFuture<'static, Response>> + Signature<Args, Q, R>,
+        T: 'static,
+        Q: ToSchema + 'static,
+        R: ToSchema + 'static,
+    {
+        let handler: ErasedHandler = Arc::new(move |request, state| handler.clone().call(request, state));
+        let added = self.0.push_mut(Route {
+            handler: serve(&route.method, handler),
+            method: route.method,
+            path: route.path.into_owned(),
             permission,
             is_public: false,
-            id: String::new(),
-            summary: String::new(),
+            id: route.name.to_ascii_lowercase(),
+            summary: route.summary.into_owned(),
             path_params: Vec::new(),
             params: Vec::new(),
-            request: None,
+            request: Content::of::<Q>(),
             is_body_optional: false,
-            response: None,
+            response: Content::of::<R>(),
             successes: vec![StatusCode::OK],
             errors: Vec::new(),
             headers: Vec::new(),
-        };
-        describe(&mut route);
-        UnnamedRoute { routes: &mut self.0, route }
+        });
+        <H as Signature<Args, Q, R>>::describe(added);
+        added
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Route> {
@@ -160,18 +149,7 @@ impl Routes {
     }
 }
 
-impl<'a> UnnamedRoute<'a> {
-    /// Adds the route. `id` is unique and in snake case, and `summary` is one sentence.
-    #[expect(clippy::indexing_slicing, reason = "the route was just added at this index")]
-    pub(crate) fn describe(self, id: &str, summary: &str) -> &'a mut Route {
-        let Self { routes, route } = self;
-        let at = routes.len();
-        routes.push(Route { id: id.to_owned(), summary: summary.to_owned(), ..route });
-        &mut routes[at]
-    }
-}
-
-/// The parts of a description that a handler's signature does not show.
+/// The parts of a description that a route's declaration does not show.
 impl Route {
     /// Adds a query parameter.
     pub(crate) fn query<T: ToSchema>(&mut self, name: &str, description: &str) -> &mut Self {
@@ -194,18 +172,6 @@ impl Route {
         let name = name.to_owned();
         let description = description.to_owned();
         self.params.push(Parameter { location, name, description, schema });
-        self
-    }
-
-    /// Names the type that the handler parses from a `BufferedBody`.
-    pub(crate) fn takes<T: ToSchema>(&mut self) -> &mut Self {
-        self.request = Some(Content::json(SchemaSource::of::<T>()));
-        self
-    }
-
-    /// Names the type that the handler serializes into a `Response`.
-    pub(crate) fn returns<T: ToSchema>(&mut self) -> &mut Self {
-        self.response = Some(Content::json(SchemaSource::of::<T>()));
         self
     }
 

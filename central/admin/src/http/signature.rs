@@ -1,4 +1,4 @@
-//! Derives the description of a route from the argument types and the result type of its handler.
+//! The schemas of a route, and the check that its handler's argument types and result type fit its declaration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use wire::regions::SiteName;
 
 use super::extract::{BufferedBody, JsonBody, OptionalJsonBody, PathParams, QueryParams};
 use super::json::Json;
-use super::routes::{Content, Route};
+use super::routes::Route;
 
 /// A schema that is built only when the document is.
 #[derive(Clone)]
@@ -115,20 +115,18 @@ pub(crate) fn reference(name: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{name}")})
 }
 
-/// A handler with the argument types `Args`.
-pub(crate) trait Signature<Args> {
+/// A handler with the argument types `Args`, which can serve a route with the request `Q` and the response `R`.
+pub(crate) trait Signature<Args, Q, R> {
     fn describe(route: &mut Route);
 }
 
 /// The type of a handler's argument.
-pub(crate) trait HandlerInput {
+pub(crate) trait HandlerInput<Q> {
     fn describe(_route: &mut Route) {}
 }
 
 /// The type of a handler's result.
-pub(crate) trait HandlerOutput {
-    fn describe(_route: &mut Route) {}
-}
+pub(crate) trait HandlerOutput<R> {}
 
 /// The type of a path's parameters.
 pub(crate) trait PathSchemas {
@@ -137,15 +135,14 @@ pub(crate) trait PathSchemas {
 
 macro_rules! signature {
     ($($arg:ident),*) => {
-        impl<H, Fut, $($arg: HandlerInput),*> Signature<($($arg,)*)> for H
+        impl<H, Fut, Q, R, $($arg: HandlerInput<Q>),*> Signature<($($arg,)*), Q, R> for H
         where
             H: FnOnce($($arg),*) -> Fut,
             Fut: Future,
-            Fut::Output: HandlerOutput,
+            Fut::Output: HandlerOutput<R>,
         {
-            fn describe(route: &mut Route) {
-                $(<$arg as HandlerInput>::describe(route);)*
-                <Fut::Output as HandlerOutput>::describe(route);
+            fn describe(_route: &mut Route) {
+                $(<$arg as HandlerInput<Q>>::describe(_route);)*
             }
         }
     };
@@ -159,50 +156,30 @@ signature!(A, B, C, D);
 signature!(A, B, C, D, E);
 signature!(A, B, C, D, E, F);
 
-impl<T> HandlerInput for State<T> {}
-impl<T> HandlerInput for Extension<T> {}
-impl HandlerInput for http::HeaderMap {}
-impl HandlerInput for QueryParams {}
-impl HandlerInput for BufferedBody {}
+impl<Q, T> HandlerInput<Q> for State<T> {}
+impl<Q, T> HandlerInput<Q> for Extension<T> {}
+impl<Q> HandlerInput<Q> for http::HeaderMap {}
+impl<Q> HandlerInput<Q> for QueryParams {}
+impl<Q> HandlerInput<Q> for BufferedBody {}
+impl<Q> HandlerInput<Q> for JsonBody<Q> {}
 
-impl<T: PathSchemas> HandlerInput for PathParams<T> {
+impl<Q, T: PathSchemas> HandlerInput<Q> for PathParams<T> {
     fn describe(route: &mut Route) {
         route.path_params = T::schemas();
     }
 }
 
-impl<T: ToSchema> HandlerInput for JsonBody<T> {
+impl<Q> HandlerInput<Q> for OptionalJsonBody<Q> {
     fn describe(route: &mut Route) {
-        route.request = Some(Content::json(SchemaSource::of::<T>()));
+        route.is_body_optional = true;
     }
 }
 
-impl<T: ToSchema> HandlerInput for OptionalJsonBody<T> {
-    fn describe(route: &mut Route) {
-        route.takes::<T>().is_body_optional = true;
-    }
-}
-
-impl HandlerOutput for Response {}
-
-impl<T: ToSchema> HandlerOutput for Json<T> {
-    fn describe(route: &mut Route) {
-        route.returns::<T>();
-    }
-}
-
-impl<T: HandlerOutput, E> HandlerOutput for Result<T, E> {
-    fn describe(route: &mut Route) {
-        T::describe(route);
-    }
-}
-
+impl<R> HandlerOutput<R> for Response {}
+impl<R> HandlerOutput<R> for Json<R> {}
+impl<R, T: HandlerOutput<R>, E> HandlerOutput<R> for Result<T, E> {}
 /// The statuses other than 200 are declared with the route.
-impl<T: HandlerOutput> HandlerOutput for (http::StatusCode, T) {
-    fn describe(route: &mut Route) {
-        T::describe(route);
-    }
-}
+impl<R, T: HandlerOutput<R>> HandlerOutput<R> for (http::StatusCode, T) {}
 
 macro_rules! path_schemas {
     ($($type:ty),*) => { $(

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::{Name, TenantName, WallMs};
-use central_api::{ApiKeyRow, KeyPage, KeyState};
+use central_api::{routes, ApiKeyRow, KeyPage, KeyState};
 use central_core::access::{Permission, Reach};
 use central_core::catalog::IndexedCatalog;
 use central_core::keys::{self, KeyRecords};
@@ -14,20 +14,18 @@ use wire::catalog::{Catalog, CatalogObject, Key, ObjectId, Owner};
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
 use crate::http::paging::{PAGE_LIMITS, QueryReader};
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::http::signature::SchemaSource;
 use crate::{ActorExtension, ApiResult, Json, SharedState};
 
 /// Maximum number of `label` filters: as many as a key can have labels.
 const MAX_LABELS: usize = 32;
 
-pub(super) fn routes(routes: &mut Routes) {
+pub(super) fn routes(table: &mut RouteTable) {
     let owners = json!({"type": "string", "enum": ["files", "api"]});
     let labels =
         json!({"type": "array", "items": {"type": "string", "pattern": "="}, "maxItems": MAX_LABELS});
-    routes
-        .get("/v1/keys", list, Permission::ReadConfig)
-        .describe("list_api_keys", "Lists keys by name, with their state and last use, and without secrets.")
+    table.add(routes::LIST_API_KEYS, list, Permission::ReadConfig)
         .query::<TenantName>("tenant", "Only the keys of this tenant.")
         .query::<Name>("app", "Only the keys of apps of this name.")
         .query::<String>("prefix", "Only the keys whose names start with this.")

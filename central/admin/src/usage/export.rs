@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::{Era, Revision, TenantName};
-use central_api::{ExportedReceipt, ReceiptExportPage};
+use central_api::{routes, ExportedReceipt, ReceiptExportPage};
 use central_core::access::{Permission, Reach};
 use central_services::usage::Freshness;
 use http::StatusCode;
@@ -13,19 +13,14 @@ use super::{page_limit, visible};
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
 use crate::http::paging::QueryReader;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::{ActorExtension, ApiResult, Json, SharedState};
 
 /// Default and maximum number of receipts per page. A page for some tenants only scans the maximum.
 const PAGE_LIMITS: (usize, usize) = (1_000, 10_000);
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/v1/receipts/export", export, Permission::ReadUsage)
-        .describe(
-            "export_receipts",
-            "Lists receipts in the order of their arrival; 409 if the cursor expired.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::EXPORT_RECEIPTS, export, Permission::ReadUsage)
         .query::<String>("cursor", "The `next` of a page or a receipt's `id`; absent for the oldest receipt.")
         .query::<TenantName>("tenant", "Only the receipts of this tenant.")
         .page_limit(PAGE_LIMITS)

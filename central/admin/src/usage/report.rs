@@ -6,7 +6,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{Name, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
 use central_core::keys::personal;
@@ -18,7 +18,7 @@ use wire::catalog::Catalog;
 use super::{UsageParams, calendar, corrections, describe_filters, filters, lifetime, non_empty, page_limit};
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::{ActorExtension, AdminState, Json, SharedState, currency};
 
 /// Default and maximum number of rows per page. Each page takes as long as the whole report.
@@ -58,20 +58,14 @@ pub(super) struct Reporter<'a> {
     pub(super) partial: bool,
 }
 
-pub(super) fn routes(routes: &mut Routes) {
-    let route = routes
-        .get("/v1/usage", usage, Permission::ReadUsage)
-        .describe(
-            "get_usage",
-            "Returns totals by any dimensions; without parameters, a list of all-time totals.",
-        )
+pub(super) fn routes(table: &mut RouteTable) {
+    let route = table.add(routes::GET_USAGE, usage, Permission::ReadUsage)
         .query::<String>(
             "by",
             "Dimensions to group by, separated by commas. Without any, there is one total.",
         )
         .query::<String>("format", "`json`, or `csv` for all rows as `text/csv`.")
-        .page_limit(ROW_LIMITS)
-        .returns::<api::UsageResponse>();
+        .page_limit(ROW_LIMITS);
     describe_filters(route);
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Extension;
 use axum::extract::State;
 use base::{Feature, Price, UserHash, WallMs};
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::ReplicatedState;
 use central_core::access::Permission;
 use central_core::corrections::{MAX_REPRICED, Repricer, RepricingTerms};
@@ -18,17 +18,14 @@ use super::UsageParams;
 use crate::credit::Justification;
 use crate::http::error::AdminError;
 use crate::http::extract::JsonBody;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 /// Receipts per query.
 const PAGE_SIZE: usize = 20_000;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.post("/v1/usage/reprice", reprice, Permission::CorrectLedger).describe(
-        "reprice_usage",
-        "Corrects budgets and reports to a model's present price; 409 if another repricing came between.",
-    );
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::REPRICE_USAGE, reprice, Permission::CorrectLedger);
 }
 
 async fn reprice(

@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::WallMs;
-use central_api as api;
+use central_api::{self as api, routes};
 use central_core::access::Permission;
 use central_core::keys::personal;
 use futures_util::future::try_join;
@@ -18,7 +18,7 @@ use super::report::{self, ReportRow, Reporter};
 use super::{UsageParams, calendar, corrections, describe_filters, non_empty, page_limit};
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::{ActorExtension, Json, SharedState};
 
 /// Default and maximum number of rows per page.
@@ -45,10 +45,8 @@ struct SpendView {
 /// A period's rows, and its totals by the hour.
 type PeriodRows = (Vec<ReportRow>, Vec<ReportRow>);
 
-pub(super) fn routes(routes: &mut Routes) {
-    let route = routes
-        .get("/v1/spend", spend, Permission::ReadUsage)
-        .describe("get_spend", "Returns spend by one dimension and over time, with the period before.")
+pub(super) fn routes(table: &mut RouteTable) {
+    let route = table.add(routes::GET_SPEND, spend, Permission::ReadUsage)
         .query::<String>("by", "The dimension of the rows, which is not a period; `model` by default.")
         .query::<String>("step", "`hour`, `day`, `week` or `month`; by default it depends on the period.")
         .query::<String>(
@@ -56,8 +54,7 @@ pub(super) fn routes(routes: &mut Routes) {
             "`json`; or `csv` or `statement` for the CSV of `GET /v1/usage`, by any dimensions.",
         )
         .page_limit(ROW_LIMITS)
-        .status(http::StatusCode::UNPROCESSABLE_ENTITY)
-        .returns::<api::SpendReport>();
+        .status(http::StatusCode::UNPROCESSABLE_ENTITY);
     describe_filters(route);
 }
 

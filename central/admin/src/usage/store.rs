@@ -2,28 +2,21 @@
 
 use axum::Extension;
 use axum::extract::State;
-use central_api::{MigrationState, UsageStoreKind, UsageStoreResponse};
+use central_api::{routes, MigrationState, UsageStoreKind, UsageStoreResponse};
 use central_core::access::Permission;
 use central_core::usage_store::{StorePhase, UsageStoreCommand};
 use http::StatusCode;
 
 use crate::http::error::AdminError;
-use crate::http::routes::Routes;
+use crate::http::routes::RouteTable;
 use crate::members::audit;
 use crate::{ActorExtension, ApiResult, Json, SharedState};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.get("/v1/usage/store", status, Permission::ReadMesh).describe(
-        "get_usage_store",
-        "Returns the store that has the usage, and the progress of a migration.",
-    );
-    routes
-        .post("/v1/usage/store/migrate", migrate, Permission::Administer)
-        .describe("migrate_usage_store", "Starts to move usage to ClickHouse, unless that has begun.")
+pub(super) fn routes(table: &mut RouteTable) {
+    table.add(routes::GET_USAGE_STORE, status, Permission::ReadMesh);
+    table.add(routes::MIGRATE_USAGE_STORE, migrate, Permission::Administer)
         .status(StatusCode::CONFLICT);
-    routes
-        .delete("/v1/usage/store/migrate", cancel, Permission::Administer)
-        .describe("cancel_usage_migration", "Gives up a migration that has not ended; usage stays in SQLite.")
+    table.add(routes::CANCEL_USAGE_MIGRATION, cancel, Permission::Administer)
         .status(StatusCode::CONFLICT);
 }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use base::RegionName;
 use bytes::Bytes;
-use central_api::{
+use central_api::{routes, 
     AttentionItem, AttentionKind, AttentionSeverity, CatalogResponse, ClocksResponse, StatusResponse,
 };
 use commands::admin::problems;
@@ -59,7 +59,7 @@ pub(super) async fn check(
     };
     let checked: CliResult = async {
         let admin = admin?.learning(access.members);
-        let status: StatusResponse = admin.get("/v1/status").await?;
+        let status = admin.call(routes::GET_STATUS).await?;
         let has_majority = list(&admin, findings).await;
         clock(host, &admin, &status, findings).await;
         // The configuration can be read only with a majority, and the list may already say why there is none.
@@ -70,7 +70,7 @@ pub(super) async fn check(
             findings.problem(Area::Reachability, "central has no leader", "start a majority of its members");
             return Ok(());
         }
-        let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
+        let CatalogResponse { catalog, .. } = admin.call(routes::GET_CATALOG).await?;
         upstreams(host, &catalog, region, findings).await;
         super::issuers::check(host, &catalog, findings).await;
         Ok(())
@@ -111,7 +111,7 @@ async fn list(admin: &AdminClient, findings: &mut Findings) -> bool {
 
 async fn clock(host: &Host, admin: &AdminClient, status: &StatusResponse, findings: &mut Findings) {
     let before = host.wall().as_millis();
-    let Ok(clocks) = admin.get::<ClocksResponse>("/v1/clocks").await else {
+    let Ok(clocks) = admin.call(routes::GET_CLOCKS).await else {
         return findings.warning(Area::Clocks, "central does not report its clocks", "upgrade it");
     };
     // Central read its clock at some time during the request.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use base::Epoch;
-use central_api::IssuedKey;
+use central_api::{IssuedKey, routes};
 use commands::admin::keys::{self, FIRST_TENANT};
 use commands::admin::objects::providers::{DetectedProvider, all_models};
 use commands::admin::objects::write::{ObjectChange, commit};
@@ -166,5 +166,5 @@ async fn create_first_key(admin: &AdminClient) -> Result<Option<String>, CliErro
     if !names_of(admin, ObjectKind::Key).await?.is_empty() {
         return Ok(None);
     }
-    Ok(admin.post::<IssuedKey>(keys::PATH, &keys::named_request(FIRST_KEY, FIRST_TENANT)?).await?.secret)
+    Ok(admin.send(routes::MINT_KEY, &keys::named_request(FIRST_KEY, FIRST_TENANT)?).await?.secret)
 }

@@ -1,6 +1,6 @@
 //! `portolan auth tokens`: the tokens with which automation calls the admin API. `portolan auth transfer` changes their owner.
 
-use central_api::{
+use central_api::{routes, 
     AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken, CredentialTransfer,
     TransferredCredentials,
 };
@@ -13,7 +13,6 @@ use crate::confirm::confirm;
 use crate::failure::CliResult;
 use crate::out::{self, Table, utc};
 
-const PATH: &str = "/v1/admin-tokens";
 
 pub fn run(command: &AdminTokensCommand) -> CliResult {
     match command {
@@ -29,8 +28,8 @@ pub fn run(command: &AdminTokensCommand) -> CliResult {
                     &format!("Permanently revoke token {name} in the mesh at {}?", admin.address()),
                     ask.yes,
                 )?;
-                let row: AdminTokenRow =
-                    admin.post(&format!("{PATH}/{name}/revoke"), &serde_json::json!({})).await?;
+                let row =
+                    admin.call(routes::REVOKE_ADMIN_TOKEN.at(&name)).await?;
                 if report.json {
                     return print_json(&row);
                 }
@@ -44,7 +43,7 @@ pub fn run(command: &AdminTokensCommand) -> CliResult {
 pub fn transfer(TransferArgs { only, from, dry_run, report }: &TransferArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
         let request = CredentialTransfer { from: from.clone(), only: only.clone(), dry_run: *dry_run };
-        let done: TransferredCredentials = admin.post("/v1/credentials/transfer", &request).await?;
+        let done = admin.send(routes::TRANSFER_CREDENTIALS, &request).await?;
         if report.json {
             return print_json(&done);
         }
@@ -65,7 +64,7 @@ async fn create(admin: &AdminClient, options: &CreateAdminTokenArgs) -> CliResul
         tenant: options.tenant.clone(),
         expires_in_s: Some(options.expires_in),
     };
-    let created: CreatedAdminToken = admin.post(PATH, &request).await?;
+    let created = admin.send(routes::CREATE_ADMIN_TOKEN, &request).await?;
     if options.report.json {
         return print_json(&created);
     }
@@ -80,10 +79,10 @@ async fn create(admin: &AdminClient, options: &CreateAdminTokenArgs) -> CliResul
 }
 
 async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
-    let mut page: AdminTokenPage = admin.get(PATH).await?;
+    let mut page = admin.call(routes::LIST_ADMIN_TOKENS).await?;
     let mut tokens = std::mem::take(&mut page.items);
     while let Some(cursor) = page.next.take() {
-        page = admin.get(&format!("{PATH}?cursor={}", signing::percent_encode(&cursor))).await?;
+        page = admin.call(routes::LIST_ADMIN_TOKENS.query(format!("cursor={}", signing::percent_encode(&cursor)))).await?;
         tokens.append(&mut page.items);
     }
     if as_json {

@@ -5,7 +5,7 @@ mod verify;
 use std::io;
 use std::path::Path;
 
-use central_api::AuditPage;
+use central_api::{AuditPage, routes};
 use central_core::audit::{AuditCheckpoint, AuditRecord};
 use runtime::{DiskFile, Host, OpenMode};
 use serde::Serialize;
@@ -18,7 +18,6 @@ use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult};
 use crate::out::{self, Table, utc};
 
-const EXPORT_PATH: &str = "/v1/audit/export";
 /// The largest page that central returns.
 const PAGE_LIMIT: usize = 1_000;
 /// Objects that one row of the table names.
@@ -33,7 +32,7 @@ pub fn run(command: &AuditCommand) -> CliResult {
             with_admin(&report.reach, |admin| async move { export(&admin, file, format, report.json).await })
         }
         AuditCommand::Checkpoint { report } => with_admin(&report.reach, |admin| async move {
-            let checkpoint: AuditCheckpoint = admin.get("/v1/audit/checkpoint").await?;
+            let checkpoint = admin.call(routes::GET_AUDIT_CHECKPOINT).await?;
             if checkpoint.signature.is_none() {
                 out::stderr_line(
                     "warning: the checkpoint is unsigned, because the node has no sealing key that opens the signing key",
@@ -67,7 +66,7 @@ async fn list(admin: &AdminClient, options: &ListAuditArgs) -> CliResult {
                 query.put(name, value);
             }
         }
-        let page: AuditPage = admin.get(&query.path("/v1/audit")).await?;
+        let page = admin.call(routes::LIST_AUDIT_RECORDS.query(&query)).await?;
         records.extend(page.items);
         cursor = page.next;
         if cursor.is_none() || records.len() >= wanted {
@@ -172,7 +171,7 @@ async fn download(
     (file, path): (&dyn DiskFile, &Path),
     format: &str,
 ) -> Result<(usize, u64), CliError> {
-    let mut body = admin.download(&format!("{EXPORT_PATH}?format={format}")).await?;
+    let mut body = admin.download(routes::EXPORT_AUDIT_LOG.query(format!("format={format}"))).await?;
     let mut lines = 0;
     let mut size = 0;
     while let Some(chunk) = body.chunk().await? {

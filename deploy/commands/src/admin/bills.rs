@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::Name;
-use central_api::{CatalogResponse, UsageReport};
+use central_api::{routes, CatalogResponse, UsageReport};
 use serde_json::{Value, json};
 use settings::{decimal, list_faults};
 use usage_store::Dimension;
@@ -102,7 +102,7 @@ async fn names(
     provider: &Name,
     given: BTreeMap<String, String>,
 ) -> Result<ModelNameMap, CliError> {
-    let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
+    let CatalogResponse { catalog, .. } = admin.call(routes::GET_CATALOG).await?;
     let all = |kind: &str| catalog.get(kind).and_then(Value::as_array).cloned().unwrap_or_default();
     let text = |object: &Value, field: &str| object.get(field).and_then(Value::as_str).map(str::to_owned);
     if !all("providers").iter().any(|one| text(one, "name").as_deref() == Some(provider.as_str())) {

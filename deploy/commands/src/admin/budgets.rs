@@ -1,7 +1,7 @@
 //! `portolan budgets`: balances and manual corrections.
 
 use base::{Amount, Name, Unit, WindowId};
-use central_api::{BudgetAccount, BudgetsResponse, CorrectionRequest, DecisionResponse};
+use central_api::{routes, BudgetAccount, BudgetsResponse, CorrectionRequest, DecisionResponse};
 use settings::decimal;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -29,7 +29,7 @@ pub(super) async fn show(admin: &AdminClient, only: Option<&Name>, as_json: bool
 }
 
 async fn print(admin: &AdminClient, only: Option<&Name>, as_json: bool, omitted: &[&str]) -> CliResult {
-    let mut budgets: BudgetsResponse = admin.get("/v1/budgets").await?;
+    let mut budgets = admin.call(routes::LIST_BUDGET_ACCOUNTS).await?;
     budgets.budgets.retain(|row| only.is_none_or(|name| row.budget == *name));
     if let Some(name) = only.filter(|_| budgets.budgets.is_empty()) {
         return Err(no_budget(name));
@@ -97,7 +97,7 @@ fn cells(row: &BudgetAccount) -> Vec<String> {
 }
 
 pub(super) async fn correct(admin: &AdminClient, options: &CorrectArgs) -> CliResult {
-    let budgets: BudgetsResponse = admin.get("/v1/budgets").await?;
+    let budgets = admin.call(routes::LIST_BUDGET_ACCOUNTS).await?;
     let known = budgets.budgets.iter().find(|row| row.budget == options.budget);
     let unit = known.map(|row| row.unit).ok_or_else(|| no_budget(&options.budget))?;
     let of = |text: &Option<String>| text.as_deref().map(|text| parse_amount(unit, text)).transpose();
@@ -109,8 +109,7 @@ pub(super) async fn correct(admin: &AdminClient, options: &CorrectArgs) -> CliRe
         credit: of(&options.credit)?,
         id: options.id.clone(),
     };
-    let path = format!("/v1/budgets/{}/corrections", options.budget);
-    let decided: DecisionResponse = admin.post(&path, &correction).await?;
+    let decided = admin.send(routes::CORRECT_BUDGET.at(&options.budget), &correction).await?;
     print_decision(&decided, options.report.json)
 }
 

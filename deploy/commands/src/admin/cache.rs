@@ -1,7 +1,7 @@
 //! `portolan cache`: shows and purges the edges' response caches.
 
 use base::Unit;
-use central_api::{CacheResponse, PurgeCacheRequest};
+use central_api::{routes, CacheResponse, PurgeCacheRequest};
 
 use super::edit::print_change;
 use super::requests::warn_of_gaps;
@@ -15,7 +15,7 @@ use crate::out::{self, Table};
 pub fn run(command: &CacheCommand) -> CliResult {
     match command {
         CacheCommand::Status(report) => with_admin(&report.reach, |admin| async move {
-            let response: CacheResponse = admin.get("/v1/cache").await?;
+            let response = admin.call(routes::GET_CACHE).await?;
             warn_of_gaps(&response.unresponsive, &[]);
             if report.json {
                 return print_json(&response);
@@ -29,7 +29,7 @@ pub fn run(command: &CacheCommand) -> CliResult {
                     confirm(&format!("Purge every cache of the mesh at {}?", admin.address()), ask.yes)?;
                 }
                 let request = PurgeCacheRequest { route: route.clone(), tenant: tenant.clone() };
-                print_change(&admin.post("/v1/cache/purge", &request).await?, report.json)
+                print_change(&admin.send(routes::PURGE_CACHE, &request).await?, report.json)
             })
         }
     }

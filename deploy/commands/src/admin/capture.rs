@@ -1,6 +1,6 @@
 //! `portolan requests capture`: starts, stops and reads captures of a tenant's raw upstream exchanges.
 
-use central_api::{CaptureResponse, CaptureRow, CapturesResponse, StartCaptureRequest};
+use central_api::{routes, CaptureResponse, CaptureRow, CapturesResponse, StartCaptureRequest};
 use wire::capture::{CapturedExchange, CapturedMessage, ExchangeSummary};
 
 use super::requests::{text, warn_of_gaps};
@@ -11,7 +11,6 @@ use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::{self, Table, utc};
 
-const PATH: &str = "/v1/captures";
 
 pub fn run(command: &CaptureCommand) -> CliResult {
     match command {
@@ -20,8 +19,8 @@ pub fn run(command: &CaptureCommand) -> CliResult {
         }
         CaptureCommand::Stop { id, delete, report } => with_admin(&report.reach, |admin| async move {
             let response: CaptureResponse = match *delete {
-                true => admin.delete(&format!("{PATH}/{id}")).await?,
-                false => admin.post(&format!("{PATH}/{id}/stop"), &serde_json::json!({})).await?,
+                true => admin.call(routes::DELETE_CAPTURE.at(&id)).await?,
+                false => admin.call(routes::STOP_CAPTURE.at(&id)).await?,
             };
             let done = if *delete { "deleted" } else { "stopped" };
             if response.unresponsive.is_empty() {
@@ -32,7 +31,7 @@ pub fn run(command: &CaptureCommand) -> CliResult {
             Err(CliError::new(ExitReason::Unreachable, why).hint("try again; it also ends by its time limit"))
         }),
         CaptureCommand::List(report) => with_admin(&report.reach, |admin| async move {
-            let found: CapturesResponse = admin.get(PATH).await?;
+            let found = admin.call(routes::LIST_CAPTURES).await?;
             warn_of_gaps(&found.unresponsive, &[]);
             if report.json {
                 return print_json(&found);
@@ -41,12 +40,12 @@ pub fn run(command: &CaptureCommand) -> CliResult {
             Ok(())
         }),
         CaptureCommand::Show { id, request: None, report } => with_admin(&report.reach, |admin| async move {
-            let response: CaptureResponse = admin.get(&format!("{PATH}/{id}")).await?;
+            let response = admin.call(routes::GET_CAPTURE.at(&id)).await?;
             print(&response, report, || print_summaries(&response.summaries))
         }),
         CaptureCommand::Show { id, request: Some(request), report } => {
             with_admin(&report.reach, |admin| async move {
-                let response: CaptureResponse = admin.get(&format!("{PATH}/{id}/requests/{request}")).await?;
+                let response = admin.call(routes::GET_CAPTURED_REQUEST.at(&id).at(&request)).await?;
                 print(&response, report, || response.exchanges.iter().for_each(print_exchange))?;
                 if response.exchanges.is_empty() {
                     let why = format!("no exchange of {request} can be read from capture {id}");
@@ -69,7 +68,7 @@ async fn start(admin: &AdminClient, options: &StartCaptureArgs) -> CliResult {
         duration_s: options.duration_s.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX)),
         max_exchanges: options.max_exchanges,
     };
-    let response: CaptureResponse = admin.post(PATH, &request).await?;
+    let response = admin.send(routes::START_CAPTURE, &request).await?;
     for node in &response.absent {
         out::stderr_line(format_args!("warning: {node} does not record, because it keeps too many captures"));
     }

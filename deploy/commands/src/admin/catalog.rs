@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use base::{Epoch, Name, RegionName};
-use central_api::{
+use central_api::{routes, 
     ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, LevelRequest, PlanResponse, RollbackRequest,
 };
 use central_core::yaml::{ResolvedSecrets, SourceFile};
@@ -25,7 +25,7 @@ pub async fn plan(
     report: &args::ReportArgs,
 ) -> CliResult {
     let request = request(options, "", None)?;
-    let planned: PlanResponse = admin.post("/v1/plan", &request).await?;
+    let planned = admin.send(routes::PLAN_FILES, &request).await?;
     let outcome = report_plan(&planned, report.json);
     // Also after errors: a renamed key conflicts with its old name only until a reload removes that.
     Box::pin(warn_of_removals(admin, &report.reach, &request)).await;
@@ -66,7 +66,7 @@ pub async fn apply(
 ) -> CliResult {
     let mut request = request(options, note, base)?;
     confirm_prune(admin, &mut request, yes).await?;
-    let changed: ChangeResponse = admin.post("/v1/apply", &request).await?;
+    let changed = admin.send(routes::APPLY_FILES, &request).await?;
     print_change(&changed, as_json)
 }
 
@@ -80,11 +80,11 @@ pub async fn apply_text(admin: &AdminClient, name: &str, text: &str) -> CliResul
         base: None,
         secrets: ResolvedSecrets::default(),
     };
-    admin.post("/v1/apply", &request).await.map(|_changed: ChangeResponse| ())
+    admin.send(routes::APPLY_FILES, &request).await.map(|_changed: ChangeResponse| ())
 }
 
 pub async fn get(admin: &AdminClient, kind: Option<&str>, name: Option<&str>, as_json: bool) -> CliResult {
-    let mut catalog = admin.get::<CatalogResponse>("/v1/catalog").await?.catalog;
+    let mut catalog = admin.call(routes::GET_CATALOG).await?.catalog;
     if let Some(kind) = kind {
         catalog = select(&catalog, kind, name)?;
     }
@@ -92,7 +92,7 @@ pub async fn get(admin: &AdminClient, kind: Option<&str>, name: Option<&str>, as
 }
 
 pub async fn export(admin: &AdminClient, take_over: bool, as_json: bool) -> CliResult {
-    let mut catalog = admin.get::<CatalogResponse>("/v1/export").await?.catalog;
+    let mut catalog = admin.call(routes::EXPORT_CATALOG).await?.catalog;
     if take_over && let Value::Object(lists) = &mut catalog {
         let objects = lists.values_mut().filter_map(Value::as_array_mut).flatten();
         for fields in objects.filter_map(Value::as_object_mut) {
@@ -130,7 +130,7 @@ fn select(catalog: &Value, kind: &str, name: Option<&str>) -> Result<Value, CliE
 }
 
 pub async fn epochs(admin: &AdminClient, as_json: bool) -> CliResult {
-    let rows: Vec<EpochRow> = admin.get("/v1/epochs").await?;
+    let rows = admin.call(routes::LIST_EPOCHS).await?;
     if as_json {
         return super::print_json(&rows);
     }
@@ -161,25 +161,24 @@ pub async fn rollback(admin: &AdminClient, options: &args::rollback::RollbackArg
         restore_access: options.restore_access,
         base: None,
     };
-    let changed: ChangeResponse = admin.post("/v1/rollback", &request).await?;
+    let changed = admin.send(routes::ROLL_BACK, &request).await?;
     print_change(&changed, options.report.json)
 }
 
 /// Renames a region in the configuration and in reports. Repeating it changes nothing.
 pub async fn rename_region(admin: &AdminClient, from: &RegionName, to: &RegionName) -> CliResult {
-    let path = format!("/v1/regions/{from}/rename");
-    admin.post(&path, &json!({ "to": to })).await.map(|_changed: ChangeResponse| ())
+    admin.send(routes::RENAME_REGION.at(&from), &json!({ "to": to })).await.map(|_changed: ChangeResponse| ())
 }
 
 /// Revokes a key. Central retries if a concurrent change intervenes.
 pub async fn revoke(admin: &AdminClient, name: &Name, as_json: bool) -> CliResult {
-    let changed: ChangeResponse = admin.post(&format!("/v1/keys/{name}/revoke"), &()).await?;
+    let changed = admin.call(routes::REVOKE_KEY.at(&name)).await?;
     print_change(&changed, as_json)
 }
 
 /// Raises the protocol and storage level.
 pub(crate) async fn raise_level(admin: &AdminClient, to: u16, as_json: bool) -> CliResult {
-    let changed: ChangeResponse = admin.post("/v1/level", &LevelRequest { to }).await?;
+    let changed = admin.send(routes::RAISE_LEVEL, &LevelRequest { to }).await?;
     if as_json {
         return super::print_json(&changed);
     }

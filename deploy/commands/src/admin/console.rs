@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use central_api::{ConsoleLink, ConsoleLinkRequest};
+use central_api::{routes, ConsoleLink, ConsoleLinkRequest};
 use settings::HostPort;
 
 use super::{print_json, with_admin};
@@ -70,5 +70,5 @@ pub async fn startup_link(admin: &AdminClient) -> Result<ConsoleLink, CliError> 
 }
 
 async fn create_link(admin: &AdminClient, seconds: u64) -> Result<ConsoleLink, CliError> {
-    admin.post("/v1/console/links", &ConsoleLinkRequest { expires_in_s: Some(seconds) }).await
+    admin.send(routes::CREATE_CONSOLE_LINK, &ConsoleLinkRequest { expires_in_s: Some(seconds) }).await
 }

@@ -1,6 +1,6 @@
 //! `portolan requests content`: reads and deletes a tenant's content log. `portolan tenants erase`.
 
-use central_api::{ChangeResponse, ContentLogResponse, DeletedContentLog};
+use central_api::{routes, ChangeResponse, ContentLogResponse, DeletedContentLog};
 use settings::escape_controls;
 use wire::edge_query::ContentEntry;
 
@@ -24,7 +24,7 @@ pub fn run(command: &ContentCommand) -> CliResult {
                     &format!("Delete the content log of {tenant} in the mesh at {}?", admin.address()),
                     ask.yes,
                 )?;
-                let deleted: DeletedContentLog = admin.delete(&format!("/v1/content/{tenant}")).await?;
+                let deleted = admin.call(routes::DELETE_CONTENT_LOG.at(&tenant)).await?;
                 if report.json {
                     return print_json(&deleted);
                 }
@@ -38,7 +38,7 @@ pub fn run(command: &ContentCommand) -> CliResult {
 pub fn erase(EraseArgs { tenant, confirm: ask, report }: &EraseArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
         confirm(&format!("Permanently erase what edges keep of {tenant} at {}?", admin.address()), ask.yes)?;
-        let done: ChangeResponse = admin.delete(&format!("/v1/retained/{tenant}")).await?;
+        let done = admin.call(routes::ERASE_RETAINED_CONTENT.at(&tenant)).await?;
         if report.json {
             return print_json(&done);
         }
@@ -58,7 +58,7 @@ async fn show(admin: &AdminClient, options: &ShowContentArgs) -> CliResult {
     ] {
         value.iter().for_each(|value| query.put(name, value));
     }
-    let page: ContentLogResponse = admin.get(&query.path(&format!("/v1/content/{}", options.tenant))).await?;
+    let page = admin.call(routes::READ_CONTENT_LOG.at(&options.tenant).query(&query)).await?;
     warn_of_gaps(&page.unresponsive, &page.withheld);
     if options.report.json {
         return print_json(&page);

@@ -1,7 +1,7 @@
 //! Manual ledger decisions: `portolan budgets leases lost`, and `portolan budgets ledger crashes`, `refund` and `decisions`.
 
 use base::{Incarnation, Name, Unit};
-use central_api::{
+use central_api::{routes, 
     CrashRefundRequest, CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse,
     LostEdgeRequest,
 };
@@ -19,7 +19,7 @@ pub(super) async fn lost(
     request: &LostEdgeRequest,
     as_json: bool,
 ) -> CliResult {
-    let decided: DecisionResponse = admin.post(&format!("/v1/edges/{edge}/lost"), request).await?;
+    let decided = admin.send(routes::DECLARE_EDGE_LOST.at(&edge), request).await?;
     print_decision(&decided, as_json)
 }
 
@@ -28,7 +28,7 @@ pub(super) fn request(reason: &str, refund: bool, life: Option<u32>, id: Option<
 }
 
 pub(crate) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
-    let listed: CrashesResponse = admin.get("/v1/crashes").await?;
+    let listed = admin.call(routes::LIST_CRASHES).await?;
     if as_json {
         return super::print_json(&listed);
     }
@@ -53,12 +53,11 @@ pub(crate) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
 
 pub(crate) async fn refund(admin: &AdminClient, request: &RefundCrashArgs) -> CliResult {
     let refund = CrashRefundRequest { reason: request.reason.clone(), id: request.id.clone() };
-    let path = format!("/v1/edges/{}/crashes/{}/refund", request.edge, request.life);
-    print_decision(&admin.post(&path, &refund).await?, request.report.json)
+    print_decision(&admin.send(routes::REFUND_CRASH.at(&request.edge).at(&request.life), &refund).await?, request.report.json)
 }
 
 pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
-    let decisions: DecisionsResponse = admin.get("/v1/decisions").await?;
+    let decisions = admin.call(routes::LIST_DECISIONS).await?;
     if as_json {
         return super::print_json(&decisions);
     }

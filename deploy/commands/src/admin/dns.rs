@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central_api::{DnsResponse, EditRequest};
+use central_api::{routes, DnsResponse, EditRequest};
 use runtime::Host;
 use serde_json::{Value, json};
 use wire::catalog::ObjectKind;
@@ -32,7 +32,7 @@ pub fn run(command: &DnsCommand) -> CliResult {
             with_admin(&options.report.reach, |admin| async move { Box::pin(enable(&admin, options)).await })
         }
         DnsCommand::Status(report) => with_admin(&report.reach, |admin| async move {
-            let response: DnsResponse = admin.get("/v1/dns").await?;
+            let response = admin.call(routes::GET_DNS).await?;
             if report.json {
                 return print_json(&response);
             }
@@ -62,7 +62,7 @@ async fn enable(admin: &AdminClient, options: &EnableArgs) -> CliResult {
     let deadline = host.now() + SETTLE_TIMEOUT;
     let response = loop {
         host.sleep(POLL_INTERVAL).await;
-        let response: DnsResponse = admin.get("/v1/dns").await?;
+        let response = admin.call(routes::GET_DNS).await?;
         if (response.settled && response.domain.is_some()) || host.now() >= deadline {
             break response;
         }

@@ -1,7 +1,7 @@
 //! `portolan config delete` and `portolan config edit`, and what all configuration changes share: confirmation and output.
 
 use base::Epoch;
-use central_api::{ApplyRequest, ChangeResponse, EditRequest, PlanResponse};
+use central_api::{routes, ApplyRequest, ChangeResponse, EditRequest, PlanResponse};
 use central_core::plan::PlanAction;
 
 use super::{print_json, with_admin};
@@ -29,18 +29,18 @@ pub(crate) async fn confirmed_deletion(
 ) -> Result<ChangeResponse, CliError> {
     if !request.dry_run && will_ask(yes) {
         let trial = EditRequest { dry_run: true, ..request.clone() };
-        let planned: ChangeResponse = admin.post("/v1/delete", &trial).await?;
+        let planned = admin.send(routes::DELETE_OBJECTS, &trial).await?;
         out::stderr_line(planned.text.trim_end());
         confirm(&format!("Delete from the mesh at {}?", admin.address()), false)?;
         request.base = Some(planned.epoch);
     }
-    admin.post("/v1/delete", &request).await
+    admin.send(routes::DELETE_OBJECTS, &request).await
 }
 
 pub fn set(options: &SetArgs) -> CliResult {
     let request = request(&options.kind, vec![options.name.clone()], options.fields.clone(), &options.edit);
     with_admin(&options.edit.report.reach, |admin| async move {
-        print_edit(&admin.post("/v1/set", &request).await?, &options.edit)
+        print_edit(&admin.send(routes::SET_FIELDS, &request).await?, &options.edit)
     })
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn confirm_prune(admin: &AdminClient, request: &mut ApplyReques
     if !request.prune || !will_ask(yes) {
         return Ok(());
     }
-    let PlanResponse { plan, faults, .. } = admin.post("/v1/plan", &*request).await?;
+    let PlanResponse { plan, faults, .. } = admin.send(routes::PLAN_FILES, &*request).await?;
     request.base.get_or_insert(plan.base);
     let removed: Vec<_> = plan.steps.iter().filter(|step| step.action == PlanAction::Remove).collect();
     // With faults, `apply` changes nothing and reports them.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::{Name, TenantName};
-use central_api::{
+use central_api::{routes, 
     CurrencyRequest, CurrencyResponse, ReceiptExportPage, ReceiptsResponse, WebhookTestResponse,
     WebhooksResponse,
 };
@@ -16,7 +16,6 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::{self, ReadAccess};
 use crate::out::{self, Table, utc};
 
-const CURRENCY_PATH: &str = "/v1/currency";
 /// Longer than central's timeout of a delivery.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -46,7 +45,7 @@ async fn export(admin: &AdminClient, options: &ExportReceiptsArgs) -> CliResult 
         if let Some(tenant) = &options.tenant {
             query.put("tenant", tenant.as_str());
         }
-        let page: ReceiptExportPage = admin.get(&query.path("/v1/receipts/export")).await?;
+        let page = admin.call(routes::EXPORT_RECEIPTS.query(&query)).await?;
         let mut lines = String::new();
         for receipt in &page.receipts {
             lines += &serde_json::to_string(receipt).map_err(CliError::local)?;
@@ -70,7 +69,7 @@ async fn unknown_tenant_warning(admin: &AdminClient, tenant: &TenantName) -> Opt
     let mut query = QueryString::default();
     query.put("tenant", tenant.as_str());
     query.put("limit", "1");
-    let found: ReceiptsResponse = admin.get(&query.path("/v1/receipts")).await.ok()?;
+    let found = admin.call(routes::LIST_RECEIPTS.query(&query)).await.ok()?;
     let unknown = found.unknown.first()?;
     let near =
         unknown.suggestion.as_ref().map(|near| format!("; did you mean {near:?}?")).unwrap_or_default();
@@ -83,12 +82,12 @@ pub fn currency(command: &CurrencyCommand) -> CliResult {
     | CurrencyCommand::Clear(report)) = command;
     with_admin(&report.reach, |admin| async move {
         let response: CurrencyResponse = match command {
-            CurrencyCommand::Show(_) => admin.get(CURRENCY_PATH).await?,
+            CurrencyCommand::Show(_) => admin.call(routes::GET_CURRENCY).await?,
             CurrencyCommand::Set { code, per_usd, .. } => {
                 let request = CurrencyRequest { code: code.to_ascii_uppercase(), per_usd: per_usd.clone() };
-                admin.put(CURRENCY_PATH, &request).await?
+                admin.send(routes::SET_CURRENCY, &request).await?
             }
-            CurrencyCommand::Clear(_) => admin.delete(CURRENCY_PATH).await?,
+            CurrencyCommand::Clear(_) => admin.call(routes::CLEAR_CURRENCY).await?,
         };
         if report.json {
             return print_json(&response);
@@ -118,7 +117,7 @@ pub fn webhooks(command: &WebhooksCommand) -> CliResult {
 }
 
 async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
-    let response: WebhooksResponse = admin.get("/v1/webhooks").await?;
+    let response = admin.call(routes::LIST_WEBHOOKS).await?;
     if as_json {
         return print_json(&response);
     }
@@ -144,8 +143,8 @@ async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
 }
 
 async fn send_test(admin: &AdminClient, name: &Name, as_json: bool) -> CliResult {
-    let response: WebhookTestResponse =
-        admin.post(&format!("/v1/webhooks/{name}/test"), &serde_json::json!({})).await?;
+    let response =
+        admin.call(routes::TEST_WEBHOOK.at(&name)).await?;
     if as_json {
         print_json(&response)?;
     } else if response.failure.is_none() {

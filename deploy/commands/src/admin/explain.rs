@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::{Name, RequestId, Unit};
-use central_api::{
+use central_api::{routes, 
     ContentLogResponse, FailureResponse, ReceiptRow, ReceiptsResponse, RefusalResponse, RequestResponse,
 };
 use runtime::Host;
@@ -62,22 +62,22 @@ pub fn run(arguments: &Explain) -> CliResult {
 impl Explanation {
     async fn gather(admin: &AdminClient, request: RequestId) -> Result<Self, CliError> {
         let FailureResponse { failure, refusal, unresponsive } =
-            admin.get(&format!("/v1/failures/{request}")).await?;
+            admin.call(routes::GET_FAILURE.at(&request)).await?;
         // Only an admitted call has a receipt, and only its record has attempts.
         let expects_receipt =
             refusal.is_none() && failure.as_ref().is_none_or(|failure| !failure.attempts.is_empty());
         let host = Host::real();
-        let path = format!("/v1/receipts?request={request}&partial=true");
+        let query = format!("request={request}&partial=true");
         let mut retries = if expects_receipt { RECEIPT_RETRIES } else { 0 };
         let (receipts, receipts_error) = loop {
-            match admin.get::<ReceiptsResponse>(&path).await {
+            match admin.call(routes::LIST_RECEIPTS.query(&query)).await {
                 Ok(found) if found.receipts.is_empty() && retries > 0 => retries -= 1,
                 Ok(found) => break (found.receipts, None),
                 Err(error) => break (Vec::new(), Some(error.message().to_owned())),
             }
             host.sleep(RECEIPT_RETRY_INTERVAL).await;
         };
-        let details = admin.get(&format!("/v1/requests/{request}")).await.ok();
+        let details = admin.call(routes::GET_REQUEST.at(&request)).await.ok();
         let request = request.to_string();
         Ok(Self { request, receipts, receipts_error, failure, refusal, unresponsive, details, content: None })
     }
@@ -96,8 +96,7 @@ impl Explanation {
         let hint = format!(
             "an admin can read the content of requests that follow `portolan tenants edit {tenant} --log-content {regions}`"
         );
-        let path = format!("/v1/content/{tenant}?request={}", self.request);
-        let page = admin.get::<ContentLogResponse>(&path).await.map_err(|failure| failure.hint(&hint))?;
+        let page = admin.call(routes::READ_CONTENT_LOG.at(&tenant).query(format!("request={}", self.request))).await.map_err(|failure| failure.hint(&hint))?;
         requests::warn_of_gaps(&page.unresponsive, &page.withheld);
         if self.content.insert(page).entries.is_empty() { Err(missing().hint(hint)) } else { Ok(()) }
     }

@@ -1,6 +1,6 @@
 //! `portolan guardrails`: tests a guardrail, and counts the results of each since the edges started.
 
-use central_api::GuardrailsResponse;
+use central_api::{GuardrailsResponse, routes};
 use serde_json::{Value, json};
 
 use super::objects::cell;
@@ -26,7 +26,7 @@ pub fn run_test(TestArgs { name, text, report }: &TestArgs) -> CliResult {
 }
 
 pub async fn test(admin: &AdminClient, request: &Value) -> Result<Value, CliError> {
-    admin.post("/v1/guardrails/test", request).await
+    admin.send(routes::TEST_GUARDRAIL, request).await
 }
 
 /// The verdict, the rules that matched, and the text that a model would get.
@@ -38,7 +38,7 @@ pub(crate) fn describe_test(response: &Value) -> String {
 
 pub fn results(report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
-        let response: GuardrailsResponse = admin.get("/v1/guardrails").await?;
+        let response = admin.call(routes::GET_GUARDRAIL_RESULTS).await?;
         warn_of_gaps(&response.unresponsive, &[]);
         if report.json {
             return print_json(&response);

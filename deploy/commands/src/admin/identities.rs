@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use base::{Name, RegionName, Role, WallMs};
-use central_api::{
+use central_api::{routes, 
     CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
 };
 use mesh::join::JoinToken;
@@ -50,7 +50,7 @@ pub(crate) async fn join_line(
         uses: terms.uses.or(Some(1)),
         machine: true,
     };
-    let CreatedToken { token, expires, .. } = admin.post("/v1/tokens", &request).await?;
+    let CreatedToken { token, expires, .. } = admin.send(routes::CREATE_JOIN_TOKEN, &request).await?;
     Ok(JoinLine { region: request.region, command: format!("portolan serve --join {token}"), token, expires })
 }
 
@@ -58,13 +58,13 @@ pub(crate) async fn join_line(
 pub async fn delegate(admin: &AdminClient, dir: &Path, validity_s: Option<u64>) -> Result<bool, CliError> {
     let authority = crate::pki::node_authority(dir)?;
     let request = IssuerRequest { authorities: authority.certificate, key: authority.key, validity_s };
-    Ok(admin.post::<IssuerResponse>("/v1/issuer", &request).await?.changed)
+    Ok(admin.send(routes::DELEGATE_CA, &request).await?.changed)
 }
 
 pub(crate) fn run_delegate(options: &DelegateArgs) -> CliResult {
     with_admin(&options.report.reach, |admin| async move {
         let changed = match options.withdraw {
-            true => admin.delete::<IssuerResponse>("/v1/issuer").await?.changed,
+            true => admin.call(routes::WITHDRAW_CA).await?.changed,
             false => delegate(&admin, &options.dir, options.validity).await?,
         };
         if options.report.json {
@@ -87,12 +87,11 @@ pub fn tokens(command: &TokensCommand) -> CliResult {
             with_admin(&options.report.reach, |admin| async move { create_token(&admin, options).await })
         }
         TokensCommand::List(report) => with_admin(&report.reach, |admin| async move {
-            show_tokens(&admin.get::<Vec<TokenRow>>("/v1/tokens").await?, report.json)
+            show_tokens(&admin.call(routes::LIST_JOIN_TOKENS).await?, report.json)
         }),
         TokensCommand::Revoke { id, report } => {
-            let path = format!("/v1/tokens/{}", token_id(id)?);
             with_admin(&report.reach, |admin| async move {
-                let row: TokenRow = admin.delete(&path).await?;
+                let row = admin.call(routes::REVOKE_JOIN_TOKEN.at(&token_id(id)?)).await?;
                 if report.json { print_json(&row) } else { show_tokens(&[row], false) }
             })
         }
@@ -124,7 +123,7 @@ async fn create_token(admin: &AdminClient, options: &CreateTokenArgs) -> CliResu
         uses: options.uses,
         machine: false,
     };
-    let created: CreatedToken = admin.post("/v1/tokens", &request).await?;
+    let created = admin.send(routes::CREATE_JOIN_TOKEN, &request).await?;
     if options.report.json {
         return print_json(&created);
     }
@@ -161,7 +160,7 @@ fn show_tokens(tokens: &[TokenRow], as_json: bool) -> CliResult {
 pub fn nodes(command: &NodesCommand) -> CliResult {
     match command {
         NodesCommand::List(report) => with_admin(&report.reach, |admin| async move {
-            show_nodes(&admin.get::<Vec<NodeRow>>("/v1/nodes").await?, report.json)
+            show_nodes(&admin.call(routes::LIST_NODES).await?, report.json)
         }),
         NodesCommand::Revoke { name, role, yes, report } => {
             confirm(
@@ -171,8 +170,8 @@ pub fn nodes(command: &NodesCommand) -> CliResult {
                 *yes,
             )?;
             with_admin(&report.reach, |admin| async move {
-                let row: NodeRow = admin
-                    .post(&format!("/v1/nodes/{name}/revoke"), &RevokeNodeRequest { role: *role })
+                let row = admin
+                    .send(routes::REVOKE_NODE.at(&name), &RevokeNodeRequest { role: *role })
                     .await?;
                 if !row.ended.is_empty() {
                     out::stderr_line(format_args!("These end with it: {}.", row.ended.join(", ")));
@@ -194,7 +193,7 @@ pub fn nodes(command: &NodesCommand) -> CliResult {
                 *yes,
             )?;
             with_admin(&report.reach, |admin| async move {
-                let row: NodeRow = admin.delete(&format!("/v1/nodes/{name}")).await?;
+                let row = admin.call(routes::REMOVE_NODE.at(&name)).await?;
                 if report.json { print_json(&row) } else { show_nodes(&[row], false) }
             })
         }

@@ -1,7 +1,7 @@
 //! `portolan keys`: creates, lists, pauses, rotates and revokes API keys.
 
 use base::{Name, WallMs};
-use central_api::{
+use central_api::{routes, 
     ApiKeyRow, ChangeResponse, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyMcpAccess, KeyPage,
     RotateKeyRequest,
 };
@@ -19,7 +19,6 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::names;
 use crate::out::{self, Table, utc};
 
-pub const PATH: &str = "/v1/keys";
 /// The tenant that `portolan serve` and `portolan config init` create.
 pub const FIRST_TENANT: &str = "main";
 /// The largest page that central returns.
@@ -29,7 +28,7 @@ pub fn run(command: &Keys) -> CliResult {
     match command {
         Keys::Create(options) => with_admin(&options.report.reach, |admin| async move {
             let request = create_request(options, owned_request(&admin, options).await?);
-            print_issued(&admin.post(PATH, &request).await?, options.issue.id.is_some(), options.report.json)
+            print_issued(&admin.send(routes::MINT_KEY, &request).await?, options.issue.id.is_some(), options.report.json)
         }),
         Keys::Pause(options) => set_paused(options, true),
         Keys::Resume(options) => set_paused(options, false),
@@ -99,7 +98,7 @@ fn set_paused(NamedKeyArgs { name, report }: &NamedKeyArgs, is_paused: bool) -> 
     with_admin(&report.reach, |admin| async move {
         let name = resolve_name(&admin, ObjectKind::Key, name).await?;
         let request = json!({"kind": "key", "names": [name], "fields": [format!("paused={is_paused}")]});
-        let done: ChangeResponse = admin.post("/v1/set", &request).await?;
+        let done = admin.send(routes::SET_FIELDS, &request).await?;
         await_edges(&admin).await;
         if report.json {
             return print_json(&done);
@@ -164,7 +163,7 @@ async fn rotate(admin: &AdminClient, options: &RotateKeyArgs) -> CliResult {
         expires: issue.expires,
         expires_in_s: issue.expires_in,
     };
-    let issued: IssuedKey = admin.post(&format!("{PATH}/{name}/rotate"), &request).await?;
+    let issued = admin.send(routes::ROTATE_KEY.at(&name), &request).await?;
     print_issued(&issued, issue.id.is_some(), report.json)
 }
 
@@ -217,7 +216,7 @@ async fn list(admin: &AdminClient, options: &ListKeysArgs) -> CliResult {
                 query.put(name, value);
             }
         }
-        let page: KeyPage = admin.get(&query.path(PATH)).await?;
+        let page = admin.call(routes::LIST_API_KEYS.query(&query)).await?;
         keys.extend(page.items);
         cursor = page.next;
         if cursor.is_none() {

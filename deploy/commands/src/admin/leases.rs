@@ -1,7 +1,7 @@
 //! `portolan budgets leases`: the credit that each edge holds from each budget.
 
 use base::Amount;
-use central_api::{LeaseRow, LeasesResponse};
+use central_api::{routes, LeaseRow, LeasesResponse};
 
 use super::status::{amount, window};
 use crate::args;
@@ -10,7 +10,7 @@ use crate::failure::CliResult;
 use crate::out;
 
 pub(super) async fn leases(admin: &AdminClient, options: &args::Leases) -> CliResult {
-    let mut leases: LeasesResponse = admin.get("/v1/leases").await?;
+    let mut leases = admin.call(routes::LIST_LEASES).await?;
     leases.rows.retain(|row| {
         options.budget.as_ref().is_none_or(|name| row.budget.as_str() == name)
             && options.edge.as_ref().is_none_or(|name| row.edge.as_str() == name)

@@ -2,7 +2,7 @@
 //! for.
 
 use base::{Amount, Unit};
-use central_api::{ClocksResponse, LedgerResponse, LedgerRow};
+use central_api::{routes, ClocksResponse, LedgerResponse, LedgerRow};
 use serde_json::{Value, json};
 
 use super::status::{amount, window};
@@ -11,7 +11,7 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
 pub(super) async fn check(admin: &AdminClient, as_json: bool) -> CliResult {
-    let ledger: LedgerResponse = admin.get("/v1/ledger").await?;
+    let ledger = admin.call(routes::GET_LEDGER).await?;
     if as_json {
         let rows: Vec<_> = ledger.rows.iter().map(row).collect();
         super::print_json(&json!({ "balanced": ledger.balanced, "rows": rows }))?;
@@ -28,7 +28,7 @@ pub(super) async fn check(admin: &AdminClient, as_json: bool) -> CliResult {
 
 /// `portolan budgets ledger accept-time`.
 pub(crate) async fn accept_time(admin: &AdminClient, as_json: bool) -> CliResult {
-    let clocks: ClocksResponse = admin.post("/v1/clocks/accept", &json!({})).await?;
+    let clocks = admin.call(routes::ACCEPT_TIME).await?;
     if as_json {
         return super::print_json(&clocks);
     }

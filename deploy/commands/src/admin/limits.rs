@@ -1,6 +1,6 @@
 //! `portolan nodes limits`: shows or sets how limits without a scope are counted.
 
-use central_api::{LimitDefault, LimitsRequest, LimitsResponse};
+use central_api::{routes, LimitDefault, LimitsRequest, LimitsResponse};
 
 use super::with_admin;
 use crate::args::ReportArgs;
@@ -12,14 +12,14 @@ pub fn run(default: Option<&str>, report: &ReportArgs) -> CliResult {
         if let Some(default) = default {
             let default = if default == "shared" { LimitDefault::Shared } else { LimitDefault::Edge };
             let changed: central_api::ChangeResponse =
-                admin.post("/v1/limits", &LimitsRequest { default }).await?;
+                admin.send(routes::SET_LIMIT_DEFAULT, &LimitsRequest { default }).await?;
             if report.json {
                 return super::print_json(&changed);
             }
             out::line(changed.text);
             return Ok(());
         }
-        let limits: LimitsResponse = admin.get("/v1/limits").await?;
+        let limits = admin.call(routes::GET_LIMIT_DEFAULT).await?;
         if report.json {
             return super::print_json(&limits);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central_api::{ChangeResponse, MeResponse, SignInIssuer, SignInResponse, SignedOut};
+use central_api::{routes, ChangeResponse, MeResponse, SignInIssuer, SignInResponse, SignedOut};
 use runtime::Host;
 use serde_json::json;
 
@@ -34,11 +34,11 @@ pub(crate) async fn start_session(options: &LoginArgs) -> Result<(AdminClient, M
     let connect =
         |bearer| AdminClient::without_certificate(&host, &target.admin, target.ca.as_deref(), bearer);
     let admin = connect(Bearer::None)?.with_timeout(RESPONSE_TIMEOUT);
-    let SignInResponse { issuers } = admin.get("/v1/sign-in").await?;
+    let SignInResponse { issuers } = admin.call(routes::GET_SIGN_IN).await?;
     let session =
         Box::pin(sign_in(&host, &admin, choose(&issuers, options.issuer.as_ref())?, options)).await?;
     let admin = connect(Bearer::Fixed(session.access_token.clone()))?;
-    let me = admin.get::<MeResponse>("/v1/me").await;
+    let me = admin.call(routes::GET_ME).await;
     let me = me.map_err(|error| match error.has_reason(ExitReason::Refused) && !session.is_brokered() {
         true => CliError::new(ExitReason::Refused, "central refused the issuer's access token").hint(
             "it must be a JWT for `sign_in.audience`; an admin finds the reason with `portolan audit list --category sign_in`",
@@ -47,7 +47,7 @@ pub(crate) async fn start_session(options: &LoginArgs) -> Result<(AdminClient, M
     })?;
     // Central takes no part in such a sign-in.
     if !session.is_brokered() && !me.personal_tenants.is_empty() {
-        admin.post::<ChangeResponse>("/v1/me/renewal", &json!({})).await?;
+        admin.call(routes::RENEW_PERSONAL_KEYS).await?;
     }
     let name = target.name.clone();
     let is_short = session.refresh_token.is_none() && !session.is_brokered();
@@ -112,7 +112,7 @@ async fn revoke(target: &LoginTarget, session: &Session) -> Result<bool, CliErro
     }
     let bearer = Bearer::Fixed(session.access_token.clone());
     let admin = AdminClient::without_certificate(&host, &target.admin, target.ca.as_deref(), bearer)?;
-    Ok(admin.delete::<SignedOut>("/v1/sign-in/session").await?.ended)
+    Ok(admin.call(routes::DELETE_SIGN_IN_SESSION).await?.ended)
 }
 
 pub fn logout(options: &LogoutArgs) -> CliResult {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::Unit;
-use central_api::{
+use central_api::{routes, 
     ChangeResponse, McpServerRow, McpServersResponse, McpToolRow, McpToolState, ToolApprovalsRequest,
 };
 use mcp::{ServerName, ToolDigest};
@@ -20,7 +20,6 @@ use crate::confirm::{confirm, will_ask};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::{self, Table};
 
-const PATH: &str = "/v1/mcp/servers";
 
 pub fn run(command: &McpCommand) -> CliResult {
     match command {
@@ -40,7 +39,7 @@ pub fn run(command: &McpCommand) -> CliResult {
         McpCommand::Revoke { server, tools, report } => with_admin(&report.reach, |admin| async move {
             check_known(&fetch(&admin, Some(server), false).await?, tools)?;
             let request = ToolApprovalsRequest { approve: BTreeMap::new(), revoke: tools.clone() };
-            print_change(&admin.post(&format!("{PATH}/{server}/approvals"), &request).await?, report.json)
+            print_change(&admin.send(routes::CHANGE_TOOL_APPROVALS.at(&server), &request).await?, report.json)
         }),
     }
 }
@@ -51,7 +50,7 @@ async fn fetch(
     refresh: bool,
 ) -> Result<McpServersResponse, CliError> {
     let only = server.map(|name| format!("&server={name}")).unwrap_or_default();
-    let found: McpServersResponse = admin.get(&format!("{PATH}?refresh={refresh}{only}")).await?;
+    let found = admin.call(routes::LIST_MCP_SERVERS.query(format!("refresh={refresh}{only}"))).await?;
     warn_of_gaps(&found.unresponsive, &[]);
     for server in &found.servers {
         if let Some(skipped) = server.edges.iter().map(|row| row.skipped).find(|count| *count > 0) {
@@ -125,7 +124,7 @@ async fn approve(
     }
     let approve = chosen.into_iter().map(|tool| (tool.name.clone(), tool.digest.clone())).collect();
     let request = ToolApprovalsRequest { approve, revoke: Vec::new() };
-    admin.post(&format!("{PATH}/{server}/approvals"), &request).await
+    admin.send(routes::CHANGE_TOOL_APPROVALS.at(&server), &request).await
 }
 
 /// The tools that have these digests; without any, all that wait for approval.

@@ -1,7 +1,7 @@
 //! `portolan nodes members`: lists and changes the membership of the central Raft cluster.
 
 use base::{Name, NodeId, RegionName};
-use central_api::{AddMemberRequest, MembersResponse, TransferRequest};
+use central_api::{routes, AddMemberRequest, MembersResponse, TransferRequest};
 use settings::HostPort;
 
 use super::status::members_table;
@@ -9,7 +9,7 @@ use crate::client::AdminClient;
 use crate::failure::CliResult;
 
 pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
-    show(&admin.get("/v1/members").await?, as_json)
+    show(&admin.call(routes::LIST_MEMBERS).await?, as_json)
 }
 
 pub(crate) const fn add_request(
@@ -28,15 +28,15 @@ pub(crate) const fn add_request(
 }
 
 pub(super) async fn add(admin: &AdminClient, new: &AddMemberRequest, as_json: bool) -> CliResult {
-    show(&admin.post("/v1/members", new).await?, as_json)
+    show(&admin.send(routes::ADD_MEMBER, new).await?, as_json)
 }
 
 pub(super) async fn remove(admin: &AdminClient, id: u64, as_json: bool) -> CliResult {
-    show(&admin.delete(&format!("/v1/members/{id}")).await?, as_json)
+    show(&admin.call(routes::REMOVE_MEMBER.at(&id)).await?, as_json)
 }
 
 pub(super) async fn transfer(admin: &AdminClient, to: u64, as_json: bool) -> CliResult {
-    show(&admin.post("/v1/members/transfer", &TransferRequest { to: NodeId(to) }).await?, as_json)
+    show(&admin.send(routes::TRANSFER_LEADERSHIP, &TransferRequest { to: NodeId(to) }).await?, as_json)
 }
 
 fn show(members: &MembersResponse, as_json: bool) -> CliResult {

@@ -9,7 +9,7 @@ pub mod write;
 
 use std::time::Duration;
 
-use central_api::{ChangeResponse, ObjectsResponse, PropagationResponse};
+use central_api::{routes, ChangeResponse, ObjectsResponse, PropagationResponse};
 use runtime::Host;
 use serde_json::Value;
 use wire::catalog::{ObjectId, ObjectKind};
@@ -124,8 +124,7 @@ pub async fn all(admin: &AdminClient, kind: ObjectKind, prefix: &str) -> Result<
             query.put("prefix", prefix);
         }
         cursor.iter().for_each(|cursor| query.put("cursor", cursor));
-        let page: ObjectsResponse =
-            admin.get(&query.path(&format!("/v1/catalog/{}s", kind.as_str()))).await?;
+        let page = admin.call(routes::list_objects(kind).query(&query)).await?;
         objects.extend(page.items);
         cursor = page.next;
         if cursor.is_none() {
@@ -136,7 +135,9 @@ pub async fn all(admin: &AdminClient, kind: ObjectKind, prefix: &str) -> Result<
 
 pub async fn fetch(admin: &AdminClient, kind: ObjectKind, name: &str) -> Result<Value, CliError> {
     parse_id(kind, name)?;
-    admin.get(&format!("/v1/catalog/{}s/{name}", kind.as_str())).await
+    let route = routes::get_object(kind);
+    let segments = name.splitn(route.path.matches('{').count(), '/');
+    admin.call(segments.fold(route, routes::Route::at)).await
 }
 
 fn parse_id(kind: ObjectKind, name: &str) -> Result<ObjectId, CliError> {
@@ -209,7 +210,7 @@ pub async fn await_edges(admin: &AdminClient) {
     let waiting = async {
         let is_behind =
             |state: PropagationResponse| state.edges.iter().any(|edge| edge.applied == Some(false));
-        while admin.get("/v1/propagation").await.is_ok_and(is_behind) {
+        while admin.call(routes::GET_PROPAGATION).await.is_ok_and(is_behind) {
             host.sleep(POLL_INTERVAL).await;
         }
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::{ModelName, Name, TenantName};
-use central_api::{
+use central_api::{routes, 
     BudgetAccount, ChangeResponse, KeyBudget, MeResponse, OwnKeys, PeoplePage, PersonRequest, PersonalKey,
     PersonalKeysRequest,
 };
@@ -33,8 +33,8 @@ pub fn run(command: &People) -> CliResult {
                 |admin| async move { show_own(&admin, team, revoke.as_ref()).await },
             )
         }
-        People::Enable(options) => change(&options.team, "personal-keys", &json!(terms(options))),
-        People::Disable(team) => change(team, "personal-keys", &json!({"paused": true})),
+        People::Enable(options) => change(&options.team, routes::SET_PERSONAL_KEYS, &terms(options)),
+        People::Disable(team) => change(team, routes::SET_PERSONAL_KEYS, &PersonalKeysRequest { paused: Some(true), ..Default::default() }),
         People::List(team) => with_admin(&team.report.reach, |admin| async move { list(&admin, team).await }),
         People::Budget { who, limit } => change_person(who, Some(limit.clone()), None),
         People::Remove { who, confirm: ask } => {
@@ -69,13 +69,13 @@ fn terms(options: &EnableArgs) -> PersonalKeysRequest {
 }
 
 fn change_person(who: &PersonArgs, budget: Option<String>, removed: Option<bool>) -> CliResult {
-    change(&who.team, "people", &json!(PersonRequest { person: who.person.clone(), budget, removed }))
+    change(&who.team, routes::SET_PERSON, &PersonRequest { person: who.person.clone(), budget, removed })
 }
 
-fn change(team: &TeamArgs, resource: &str, request: &Value) -> CliResult {
+fn change<Q: serde::Serialize + Sync>(team: &TeamArgs, route: routes::Route<Q, ChangeResponse>, request: &Q) -> CliResult {
     with_admin(&team.report.reach, |admin| async move {
         let tenant = keys::chosen_tenant(&admin, team.tenant.as_deref()).await?;
-        let done: ChangeResponse = admin.post(&format!("/v1/tenants/{tenant}/{resource}"), request).await?;
+        let done = admin.send(route.at(tenant), request).await?;
         await_edges(&admin).await;
         if team.report.json {
             return print_json(&done);
@@ -87,10 +87,10 @@ fn change(team: &TeamArgs, resource: &str, request: &Value) -> CliResult {
 
 async fn list(admin: &AdminClient, team: &TeamArgs) -> CliResult {
     let tenant = keys::chosen_tenant(admin, team.tenant.as_deref()).await?;
-    let path = format!("/v1/tenants/{tenant}/people?limit=1000");
-    let PeoplePage { items: mut people, mut next } = admin.get(&path).await?;
+    let route = || routes::LIST_PEOPLE.at(&tenant).query("limit=1000");
+    let PeoplePage { items: mut people, mut next } = admin.call(route()).await?;
     while let Some(cursor) = next {
-        let page: PeoplePage = admin.get(&format!("{path}&cursor={cursor}")).await?;
+        let page = admin.call(route().query(format!("cursor={cursor}"))).await?;
         people.extend(page.items);
         next = page.next;
     }
@@ -133,8 +133,8 @@ fn spending(accounts: &[BudgetAccount]) -> String {
     }
 }
 
-/// The path of the caller's keys in the `named` tenant, or else in the only one.
-fn own_path(me: &MeResponse, named: Option<&str>) -> Result<String, CliError> {
+/// The tenant of the caller's keys: the `named` one, or else the only one.
+fn own_tenant(me: &MeResponse, named: Option<&str>) -> Result<String, CliError> {
     let offered: Vec<_> = me.personal_tenants.iter().map(TenantName::as_str).collect();
     let tenant = match (offered.as_slice(), named) {
         ([], _) => {
@@ -153,15 +153,15 @@ fn own_path(me: &MeResponse, named: Option<&str>) -> Result<String, CliError> {
             ));
         }
     };
-    Ok(format!("/v1/me/tenants/{tenant}/keys"))
+    Ok(tenant.to_owned())
 }
 
 async fn show_own(admin: &AdminClient, team: &TeamArgs, revoke: Option<&Name>) -> CliResult {
-    let path = own_path(&admin.get("/v1/me").await?, team.tenant.as_deref())?;
+    let tenant = own_tenant(&admin.call(routes::GET_ME).await?, team.tenant.as_deref())?;
     if let Some(name) = revoke {
-        admin.delete::<ChangeResponse>(&format!("/v1/me/keys/{name}")).await?;
+        admin.call(routes::REVOKE_PERSONAL_KEY.at(&name)).await?;
     }
-    let mut own: OwnKeys = admin.get(&path).await?;
+    let mut own = admin.call(routes::GET_PERSONAL_KEYS.at(tenant)).await?;
     if team.report.json {
         return print_json(&own);
     }
@@ -178,7 +178,7 @@ async fn show_own(admin: &AdminClient, team: &TeamArgs, revoke: Option<&Name>) -
 fn create_key(tenant: Option<&str>, model: Option<&ModelName>, options: &LoginArgs) -> CliResult {
     let key: PersonalKey = process::block_on(async {
         let (admin, me) = login::start_session(options).await?;
-        admin.post(&own_path(&me, tenant)?, &json!({})).await
+        admin.call(routes::MINT_PERSONAL_KEY.at(own_tenant(&me, tenant)?)).await
     })?;
     if options.report.json {
         return print_json(&key);

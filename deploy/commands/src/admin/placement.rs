@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::ModelName;
-use central_api::{AutoPlacementRequest, PlacedModelRow, PlacementResponse, ProposalResponse};
+use central_api::{routes, AutoPlacementRequest, PlacedModelRow, PlacementResponse, ProposalResponse};
 use central_core::regions::RolloutMove;
 use runtime::Host;
 use wire::regions::{AllocationMode, POD_IN_PREPARATION};
@@ -30,7 +30,7 @@ pub fn run(command: regions::PlacementCommand) -> CliResult {
     match command {
         regions::PlacementCommand::Status { model, all, report } => {
             with_admin(&report.reach, |admin| async move {
-                let mut now: PlacementResponse = admin.get("/v1/placement").await?;
+                let mut now = admin.call(routes::GET_PLACEMENT).await?;
                 if let Some(model) = &model {
                     select(&mut now, model)?;
                 }
@@ -56,7 +56,7 @@ pub fn run(command: regions::PlacementCommand) -> CliResult {
                     show(&proposal);
                     out::line("");
                 }
-                let started = admin.post("/v1/placement/apply", &proposal.rollout).await?;
+                let started = admin.send(routes::APPLY_PLACEMENT, &proposal.rollout).await?;
                 let now = if no_wait { started } else { wait(&admin).await? };
                 print_status(&now, status::MAX_ROWS, report.json)?;
                 if proposal.unplaced.is_empty() {
@@ -73,7 +73,7 @@ pub fn run(command: regions::PlacementCommand) -> CliResult {
             })
         }
         regions::PlacementCommand::Auto { state, report } => with_admin(&report.reach, |admin| async move {
-            let now = admin.post("/v1/placement/auto", &AutoPlacementRequest { on: state == "on" }).await?;
+            let now = admin.send(routes::SET_AUTO_PLACEMENT, &AutoPlacementRequest { on: state == "on" }).await?;
             print_status(&now, status::MAX_ROWS, report.json)
         }),
     }
@@ -81,7 +81,7 @@ pub fn run(command: regions::PlacementCommand) -> CliResult {
 
 /// Tells the creator of a placed model if nothing will start it.
 pub(crate) async fn warn_if_manual(admin: &AdminClient) {
-    if admin.get::<PlacementResponse>("/v1/placement").await.is_ok_and(|now| !now.auto) {
+    if admin.call(routes::GET_PLACEMENT).await.is_ok_and(|now| !now.auto) {
         out::stderr_line(
             "Automatic placement is off. To start replicas, run `portolan models placement auto on`.",
         );
@@ -89,7 +89,7 @@ pub(crate) async fn warn_if_manual(admin: &AdminClient) {
 }
 
 async fn proposal(admin: &AdminClient, file: Option<&Path>) -> Result<ProposalResponse, CliError> {
-    let Some(file) = file else { return admin.post("/v1/placement/plan", &()).await };
+    let Some(file) = file else { return admin.call(routes::PLAN_PLACEMENT).await };
     serde_json::from_str(&files::read(file)?).map_err(|error| {
         CliError::new(ExitReason::Invalid, format!("{}: {error}", file.display()))
             .hint("write it with `portolan models placement plan --json`")
@@ -100,7 +100,7 @@ async fn wait(admin: &AdminClient) -> Result<PlacementResponse, CliError> {
     let mut stalled_polls = 0;
     let mut shown = BTreeSet::new();
     loop {
-        let now: PlacementResponse = admin.get("/v1/placement").await?;
+        let now = admin.call(routes::GET_PLACEMENT).await?;
         if now.lagging.is_empty() && now.waves.is_empty() {
             return Ok(now);
         }

@@ -1,7 +1,7 @@
 //! Fetches and prints central's list of problems, for `status`, `doctor` and `regions list`.
 
 use base::{Name, WallMs};
-use central_api::{AttentionItem, AttentionKind, AttentionSeverity, LiveSummary, ProblemsResponse};
+use central_api::{routes, AttentionItem, AttentionKind, AttentionSeverity, LiveSummary, ProblemsResponse};
 
 use crate::client::AdminClient;
 use crate::failure::{CliError, ExitReason};
@@ -9,9 +9,9 @@ use crate::out::{self, style, utc};
 
 /// The open problems, and with `history` those of the past week. Releases up to 0.3 list them only in their live view.
 pub async fn fetch(admin: &AdminClient, history: bool) -> Result<ProblemsResponse, CliError> {
-    match admin.get(if history { "/v1/problems?history=true" } else { "/v1/problems" }).await {
+    match admin.call(routes::LIST_PROBLEMS.query(if history { "history=true" } else { "" })).await {
         Err(error) if error.has_reason(ExitReason::Refused) && !history => {
-            let live: LiveSummary = admin.get("/v1/live").await?;
+            let live = admin.call(routes::GET_LIVE_SUMMARY).await?;
             Ok(ProblemsResponse {
                 at: live.at,
                 node: live.node,

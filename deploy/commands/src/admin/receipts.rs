@@ -1,6 +1,6 @@
 //! `portolan usage receipts`: the billing records of individual calls.
 
-use central_api::{ReceiptRow, ReceiptsResponse};
+use central_api::{routes, ReceiptRow, ReceiptsResponse};
 use usage_store::Dimension;
 
 use super::usage::{
@@ -72,7 +72,7 @@ async fn fetch(
         if let Some(cursor) = &all.next {
             page.put("cursor", cursor);
         }
-        let found: ReceiptsResponse = admin.get(&page.path("/v1/receipts")).await?;
+        let found = admin.call(routes::LIST_RECEIPTS.query(&page)).await?;
         check_filters(&found.unknown)?;
         all.missing_entries = all.missing_entries.max(found.missing_entries);
         all.receipts.extend(found.receipts);

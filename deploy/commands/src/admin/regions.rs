@@ -5,7 +5,7 @@ mod add;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use central_api::{
+use central_api::{routes, 
     AttentionItem, AttentionKind, AttentionSeverity, LatchRow, RegionsResponse, SiteLatchRequest,
     SiteOrderRequest, SiteReturnRequest, TrafficPlanResponse,
 };
@@ -20,18 +20,18 @@ use crate::out::utc;
 use crate::out::{self, Table};
 
 pub fn run(command: RegionsCommand) -> CliResult {
-    let evacuate = |verb, EvacuateArgs { region, seconds, force, report }| {
-        send_order(&region, verb, &SiteOrderRequest { for_s: Some(seconds), force }, &report)
+    let evacuate = |route: routes::Route<_, _>, EvacuateArgs { region, seconds, force, report }| {
+        send_order(route.at(region), &SiteOrderRequest { for_s: Some(seconds), force }, &report)
     };
     match command {
         RegionsCommand::List(report) => list(&report),
         RegionsCommand::Plan(report) => plan(&report),
         RegionsCommand::Add(options) => add::run(&options),
-        RegionsCommand::Drain(options) => evacuate("drain", options),
-        RegionsCommand::Evacuate(options) => evacuate("shift", options),
+        RegionsCommand::Drain(options) => evacuate(routes::DRAIN_SITE, options),
+        RegionsCommand::Evacuate(options) => evacuate(routes::SHIFT_SITE, options),
         RegionsCommand::Remove(options) => super::removal::remove_region(&options),
         RegionsCommand::Cordon { region, model, replica, report } => {
-            send_order(&region, "latch", &SiteLatchRequest { model, replica }, &report)
+            send_order(routes::LATCH_MODEL.at(region), &SiteLatchRequest { model, replica }, &report)
         }
         RegionsCommand::Resume { region, model, report } => {
             return_to_service(&region, &SiteReturnRequest { model }, &report)
@@ -41,7 +41,7 @@ pub fn run(command: RegionsCommand) -> CliResult {
 
 fn list(report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
-        let mut regions: RegionsResponse = admin.get("/v1/regions").await?;
+        let mut regions = admin.call(routes::GET_REGIONS).await?;
         if report.json {
             return print_json(&regions);
         }
@@ -53,7 +53,7 @@ fn list(report: &ReportArgs) -> CliResult {
             }
         }
         show(&regions, &[sites_table(&regions), load_table(&regions), headroom_table(&regions)], false)?;
-        if let Ok(now) = admin.get("/v1/placement").await
+        if let Ok(now) = admin.call(routes::GET_PLACEMENT).await
             && let Some(models) = placement::status::describe_models(&now, placement::status::MAX_ROWS)
         {
             out::raw(&format!("\n{models}"));
@@ -82,7 +82,7 @@ fn impaired_state(site: &SiteName, item: &AttentionItem) -> Option<&'static str>
 
 fn plan(report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
-        let plan: TrafficPlanResponse = admin.get("/v1/regions/plan").await?;
+        let plan = admin.call(routes::GET_TRAFFIC_PLAN).await?;
         if report.json {
             return print_json(&plan);
         }
@@ -122,15 +122,15 @@ fn plan(report: &ReportArgs) -> CliResult {
     })
 }
 
-fn send_order(site: &SiteName, verb: &str, body: &(impl Serialize + Sync), report: &ReportArgs) -> CliResult {
+fn send_order<Q: Serialize + Sync>(route: routes::Route<Q, RegionsResponse>, body: &Q, report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
-        let regions = admin.post(&format!("/v1/regions/{site}/{verb}"), body).await?;
+        let regions = admin.send(route, body).await?;
         show(&regions, &[sites_table(&regions)], report.json)
     })
 }
 
 fn return_to_service(site: &SiteName, request: &SiteReturnRequest, report: &ReportArgs) -> CliResult {
-    send_order(site, "return", request, report)?;
+    send_order(routes::RETURN_SITE.at(site), request, report)?;
     if let Some(model) = request.model.as_ref().filter(|_| !report.json) {
         out::line(format!(
             "released {model} at {site}; traffic returns gradually, and it is cordoned again if the cause persists"

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use base::Name;
-use central_api::{
+use central_api::{routes, 
     NodeRow, PendingRemoval, RecoveryRequest, RecoveryResponse, RemovalRequest, RemovalResponse,
     StatusResponse,
 };
@@ -18,8 +18,6 @@ use crate::confirm::{confirm, will_ask};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
-const REMOVALS: &str = "/v1/removals";
-const RECOVERY: &str = "/v1/recovery";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Longer than central waits for an edge to stop.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20 * 60);
@@ -102,15 +100,15 @@ async fn begin(
         "if a majority of central is lost for good, run `portolan recover` on a surviving machine first";
     if will_ask(yes) {
         let dry_run = RemovalRequest { dry_run: true, ..request.clone() };
-        let plan = admin.post(REMOVALS, &dry_run).await.map_err(if_unreachable(hint))?;
+        let plan = admin.send(routes::BEGIN_REMOVAL, &dry_run).await.map_err(if_unreachable(hint))?;
         show_credentials(&plan);
         if !plan.credentials.is_empty() {
             out::stderr_line("To keep them, first run `portolan auth transfer --from MACHINE-operator`.");
         }
         confirm(&format!("Permanently remove and revoke {}?", nodes_of(&plan)), yes)?;
-        return admin.post(REMOVALS, request).await.map_err(if_unreachable(hint));
+        return admin.send(routes::BEGIN_REMOVAL, request).await.map_err(if_unreachable(hint));
     }
-    admin.post(REMOVALS, request).await.inspect(show_credentials).map_err(if_unreachable(hint))
+    admin.send(routes::BEGIN_REMOVAL, request).await.inspect(show_credentials).map_err(if_unreachable(hint))
 }
 
 async fn wait_for_removal(admin: &AdminClient, removal: &RemovalResponse) -> CliResult {
@@ -120,9 +118,9 @@ async fn wait_for_removal(admin: &AdminClient, removal: &RemovalResponse) -> Cli
     let deadline = host.now() + REMOVAL_TIMEOUT;
     let mut shown = String::new();
     while host.now() < deadline {
-        let pending: Vec<PendingRemoval> = admin.get(REMOVALS).await.map_err(if_unreachable(hint))?;
+        let pending = admin.call(routes::LIST_REMOVALS).await.map_err(if_unreachable(hint))?;
         let Some(row) = pending.into_iter().find(|row| row.target == *target) else {
-            let nodes: Vec<NodeRow> = admin.get("/v1/nodes").await.map_err(if_unreachable(hint))?;
+            let nodes = admin.call(routes::LIST_NODES).await.map_err(if_unreachable(hint))?;
             if nodes.iter().any(|node| removal.edges.contains(&node.name) && node.state != "revoked") {
                 return Err(CliError::new(
                     ExitReason::Refused,
@@ -158,7 +156,7 @@ async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
     let dry_run = options.dry_run || asks || is_unconfirmed;
     let request =
         RecoveryRequest { lost: options.lost.clone(), dry_run, keep_credentials: options.keep_credentials };
-    let mut response: RecoveryResponse = admin.post(RECOVERY, &request).await?;
+    let mut response = admin.send(routes::RECOVER_MAJORITY, &request).await?;
     for line in consequences(&response) {
         if options.report.json || asks { out::stderr_line(line) } else { out::line(line) }
     }
@@ -169,7 +167,7 @@ async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
     if asks {
         confirm("Are the lost machines stopped for good, and should central continue without them?", false)?;
         response =
-            admin.post(RECOVERY, &RecoveryRequest { lost: response.lost, dry_run: false, ..request }).await?;
+            admin.send(routes::RECOVER_MAJORITY, &RecoveryRequest { lost: response.lost, dry_run: false, ..request }).await?;
     }
     if !options.dry_run {
         wait_for_reports(admin).await?;
@@ -216,7 +214,7 @@ async fn wait_for_reports(admin: &AdminClient) -> CliResult {
     let host = Host::real();
     let deadline = host.now() + REPORT_TIMEOUT;
     loop {
-        let awaited = admin.get::<StatusResponse>("/v1/status").await?.awaited_edges;
+        let awaited = admin.call(routes::GET_STATUS).await?.awaited_edges;
         if awaited.is_empty() {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 //! `portolan models replica-tokens`: the tokens with which model servers register themselves.
 
-use central_api::{CreatedReplicaToken, ReplicaTokenRequest, ReplicaTokenRow, RevokeReplicaTokenRequest};
+use central_api::{routes, CreatedReplicaToken, ReplicaTokenRequest, ReplicaTokenRow, RevokeReplicaTokenRequest};
 
 use super::{print_json, with_admin};
 use crate::args::registration::{CreateReplicaTokenArgs, ReplicaTokensCommand};
@@ -9,7 +9,6 @@ use crate::confirm::confirm;
 use crate::failure::CliResult;
 use crate::out::{self, Table, utc};
 
-const PATH: &str = "/v1/replica-tokens";
 
 pub fn run(command: &ReplicaTokensCommand) -> CliResult {
     match command {
@@ -17,7 +16,7 @@ pub fn run(command: &ReplicaTokensCommand) -> CliResult {
             with_admin(&options.report.reach, |admin| async move { create(&admin, options).await })
         }
         ReplicaTokensCommand::List(report) => with_admin(&report.reach, |admin| async move {
-            list(&admin.get::<Vec<ReplicaTokenRow>>(PATH).await?, report.json)
+            list(&admin.call(routes::LIST_REPLICA_TOKENS).await?, report.json)
         }),
         ReplicaTokensCommand::Revoke { model, name, confirm: ask, report } => {
             with_admin(&report.reach, |admin| async move {
@@ -27,7 +26,7 @@ pub fn run(command: &ReplicaTokensCommand) -> CliResult {
                     ask.yes,
                 )?;
                 let request = RevokeReplicaTokenRequest { model: model.clone(), name: name.clone() };
-                let row: ReplicaTokenRow = admin.post(&format!("{PATH}/revoke"), &request).await?;
+                let row = admin.send(routes::REVOKE_REPLICA_TOKEN, &request).await?;
                 if report.json {
                     return print_json(&row);
                 }
@@ -49,7 +48,7 @@ async fn create(admin: &AdminClient, options: &CreateReplicaTokenArgs) -> CliRes
         networks: options.networks.iter().map(ToString::to_string).collect(),
         domains: options.domains.clone(),
     };
-    let created: CreatedReplicaToken = admin.post(PATH, &request).await?;
+    let created = admin.send(routes::CREATE_REPLICA_TOKEN, &request).await?;
     if options.report.json {
         return print_json(&created);
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Unit;
-use central_api::{RepriceRequest, RepriceResponse};
+use central_api::{routes, RepriceRequest, RepriceResponse};
 
 use super::status::amount;
 use super::usage::signed_dollars;
@@ -14,7 +14,6 @@ use crate::confirm::{confirm, will_ask};
 use crate::failure::CliResult;
 use crate::out;
 
-const PATH: &str = "/v1/usage/reprice";
 /// Central reads every receipt of the period.
 const TIMEOUT: Duration = Duration::from_secs(1_800);
 
@@ -31,14 +30,14 @@ pub fn run(options: &RepriceArgs) -> CliResult {
     with_admin(&options.report.reach, |admin| async move {
         let admin = admin.with_timeout(TIMEOUT);
         if !request.dry_run && will_ask(options.confirm.yes) {
-            let preview: RepriceResponse =
-                admin.post(PATH, &RepriceRequest { dry_run: true, ..request.clone() }).await?;
+            let preview =
+                admin.send(routes::REPRICE_USAGE, &RepriceRequest { dry_run: true, ..request.clone() }).await?;
             if preview.requests > 0 {
                 describe(&preview).iter().for_each(out::stderr_line);
                 confirm("Correct the budgets and reports?", false)?;
             }
         }
-        let response: RepriceResponse = admin.post(PATH, &request).await?;
+        let response = admin.send(routes::REPRICE_USAGE, &request).await?;
         if options.report.json {
             return super::print_json(&response);
         }

@@ -1,7 +1,7 @@
 //! `portolan requests`: the request search, and one request's timeline.
 
 use base::Name;
-use central_api::{RequestsResponse, WithheldRequests};
+use central_api::{routes, RequestsResponse, WithheldRequests};
 use settings::escape_controls;
 use telemetry::recent::{RequestRow, RequestTimeline};
 use telemetry::record::GuardrailRecord;
@@ -35,14 +35,14 @@ async fn fetch(admin: &AdminClient, options: &SearchArgs) -> Result<RequestsResp
     for (name, time) in [("from", &options.since), ("to", &options.until)] {
         time.iter().for_each(|time| query.put(name, &as_rfc3339(time)));
     }
-    let mut found: RequestsResponse = admin.get(&query.path("/v1/requests")).await?;
+    let mut found = admin.call(routes::SEARCH_REQUESTS.query(&query)).await?;
     for _page in 1..MAX_PAGES {
         let Some(cursor) = found.next.as_ref().filter(|_next| found.requests.len() < limit) else { break };
         let mut query = page_query(limit - found.requests.len());
         query.put("cursor", cursor);
         query.put("from", &found.from.as_millis().to_string());
         query.put("to", &found.to.as_millis().to_string());
-        let page: RequestsResponse = admin.get(&query.path("/v1/requests")).await?;
+        let page = admin.call(routes::SEARCH_REQUESTS.query(&query)).await?;
         found.requests.extend(page.requests);
         found.unresponsive.extend(page.unresponsive);
         found.notice = found.notice.or(page.notice);

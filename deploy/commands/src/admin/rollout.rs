@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Name;
-use central_api::{
+use central_api::{routes, 
     PromoteRolloutRequest, RolloutShareRequest, RolloutStatus, RolloutsResponse, StartRolloutRequest,
 };
 use central_core::rollouts::RolloutPhase;
@@ -20,25 +20,24 @@ use crate::out::{self, Table, utc};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub fn run(command: RolloutCommand) -> CliResult {
-    let nothing = serde_json::json!({});
     match command {
         RolloutCommand::Start(options) => start(*options),
         RolloutCommand::List(report) | RolloutCommand::Status { name: None, report, .. } => list(&report),
         RolloutCommand::Status { name: Some(name), wait, report } => {
             with_admin(&report.reach, |admin| async move { status(&admin, &name, wait, report.json).await })
         }
-        RolloutCommand::Set { rollout, share } => change(&rollout, "share", &RolloutShareRequest { share }),
-        RolloutCommand::Resume(rollout) => change(&rollout, "resume", &nothing),
+        RolloutCommand::Set { rollout, share } => change(&rollout, routes::SET_ROLLOUT_SHARE, &RolloutShareRequest { share }),
+        RolloutCommand::Resume(rollout) => change(&rollout, routes::RESUME_ROLLOUT, &()),
         RolloutCommand::Promote { rollout, force } => {
-            change(&rollout, "promote", &PromoteRolloutRequest { force })
+            change(&rollout, routes::PROMOTE_ROLLOUT, &PromoteRolloutRequest { force })
         }
-        RolloutCommand::Abort(rollout) => change(&rollout, "abort", &nothing),
+        RolloutCommand::Abort(rollout) => change(&rollout, routes::ABORT_ROLLOUT, &()),
     }
 }
 
 fn start(options: StartRolloutArgs) -> CliResult {
     let request = StartRolloutRequest {
-        name: options.rollout.name,
+        name: options.rollout.name.clone(),
         baseline: options.baseline,
         canary: options.canary,
         on: options.on,
@@ -53,20 +52,17 @@ fn start(options: StartRolloutArgs) -> CliResult {
         manual: options.manual,
         observe_only: options.observe_only,
     };
-    post("/v1/rollouts", &request, &options.rollout.report)
+    change(&options.rollout, routes::START_ROLLOUT, &request)
 }
 
-fn change(rollout: &NamedRollout, verb: &str, body: &(impl Serialize + Sync)) -> CliResult {
-    post(&format!("/v1/rollouts/{}/{verb}", rollout.name), body, &rollout.report)
-}
-
-fn post(path: &str, body: &(impl Serialize + Sync), report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move { show(&admin.post(path, body).await?, report.json) })
+fn change<Q: Serialize + Sync>(rollout: &NamedRollout, route: routes::Route<Q, RolloutStatus>, body: &Q) -> CliResult {
+    let NamedRollout { name, report } = rollout;
+    with_admin(&report.reach, |admin| async move { show(&admin.send(route.at(name), body).await?, report.json) })
 }
 
 fn list(report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
-        let found: RolloutsResponse = admin.get("/v1/rollouts").await?;
+        let found = admin.call(routes::LIST_ROLLOUTS).await?;
         if report.json {
             return print_json(&found);
         }
@@ -95,13 +91,12 @@ fn list(report: &ReportArgs) -> CliResult {
 
 async fn status(admin: &AdminClient, name: &Name, wait_s: Option<u64>, json: bool) -> CliResult {
     let host = Host::real();
-    let path = format!("/v1/rollouts/{name}");
     let started = host.now();
     let may_wait = || wait_s.is_some_and(|seconds| host.now().since(started).as_secs() < seconds);
-    let mut rollout: RolloutStatus = admin.get(&path).await?;
+    let mut rollout = admin.call(routes::GET_ROLLOUT.at(name)).await?;
     while rollout.phase.is_judged() && may_wait() {
         host.sleep(POLL_INTERVAL).await;
-        match admin.get(&path).await {
+        match admin.call(routes::GET_ROLLOUT.at(name)).await {
             Ok(newer) => rollout = newer,
             // The rollout outlives an election or a restart of central.
             Err(_unavailable) if may_wait() => {}

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use central_api::RouteExplainRequest;
+use central_api::{RouteExplainRequest, routes};
 use edge_core::decision::{BudgetReport, CandidateReport, Decision, Explanation, LeaseDecision, PathChoice};
 use serde::Deserialize;
 
@@ -26,7 +26,7 @@ pub fn run(arguments: RouteExplainArgs) -> CliResult {
     let body = body.as_deref().map(read_body).transpose()?;
     let request = RouteExplainRequest { model, key, edge, region, path, headers, body, country, at };
     super::with_admin(&report.reach, |admin| async move {
-        let answer: serde_json::Value = admin.post("/v1/route/explain", &request).await?;
+        let answer: serde_json::Value = admin.send(routes::EXPLAIN_ROUTE, &request).await?;
         if report.json {
             out::json(&answer);
         } else {

@@ -8,7 +8,7 @@ mod verification;
 use std::collections::BTreeMap;
 
 use base::{Name, Unit, WindowId};
-use central_api::{
+use central_api::{routes, 
     AttentionItem, BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, RegionsResponse, SiteRow,
     StatusResponse,
 };
@@ -40,8 +40,8 @@ struct Drain<'a> {
 }
 
 pub async fn show(admin: &AdminClient, as_json: bool, all: bool, history: bool) -> CliResult {
-    let mut status: StatusResponse = admin.get("/v1/status").await?;
-    let sites = admin.get::<RegionsResponse>("/v1/regions").await.map(|all| all.sites).unwrap_or_default();
+    let mut status = admin.call(routes::GET_STATUS).await?;
+    let sites = admin.call(routes::GET_REGIONS).await.map(|all| all.sites).unwrap_or_default();
     let list = problems::fetch(admin, history).await?;
     status.problems.clone_from(&list.problems);
     let closed = history.then_some(list.closed.as_slice());

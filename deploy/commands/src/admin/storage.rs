@@ -2,7 +2,7 @@
 
 use base::disk::DiskOutlook;
 use base::{Name, WallMs};
-use central_api::{AcceptGapsRequest, GapRow, GapState, StorageResponse};
+use central_api::{routes, AcceptGapsRequest, GapRow, GapState, StorageResponse};
 
 use super::{print_json, with_admin};
 use crate::args::storage::StorageCommand;
@@ -14,7 +14,7 @@ use crate::out::{self, Table, utc};
 pub fn run(command: &StorageCommand) -> CliResult {
     let (StorageCommand::Show(report) | StorageCommand::AcceptGaps { report, .. }) = command;
     with_admin(&report.reach, |admin| async move {
-        let mut storage: StorageResponse = admin.get("/v1/storage").await?;
+        let mut storage = admin.call(routes::GET_STORAGE).await?;
         if let StorageCommand::AcceptGaps { confirm: ask, .. } = command {
             storage = accept(&admin, storage, ask.yes).await?;
         }
@@ -40,7 +40,7 @@ async fn accept(
     };
     let periods: Vec<String> = lost.into_iter().map(describe_gap).collect();
     confirm(&format!("Report usage without {}?", periods.join(", and without ")), yes)?;
-    admin.post("/v1/storage/accept-gaps", &AcceptGapsRequest { last_entry }).await
+    admin.send(routes::ACCEPT_GAPS, &AcceptGapsRequest { last_entry }).await
 }
 
 fn print(storage: &StorageResponse) {

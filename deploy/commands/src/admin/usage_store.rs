@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central_api::{MigrationState, UsageStoreResponse};
+use central_api::{routes, MigrationState, UsageStoreResponse};
 use runtime::Host;
 
 use super::{print_json, with_admin};
@@ -11,8 +11,6 @@ use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
-const PATH: &str = "/v1/usage/store";
-const MIGRATION_PATH: &str = "/v1/usage/store/migrate";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A migration that fails for this many polls ends the command. A change of leader takes fewer.
 const MAX_FAILED_POLLS: u32 = 20;
@@ -22,13 +20,13 @@ const MAX_IDLE_POLLS: u32 = 600;
 pub fn run(command: &MigrationCommand) -> CliResult {
     match command {
         MigrationCommand::Status(report) => {
-            with_admin(&report.reach, |admin| async move { print(&admin.get(PATH).await?, report.json) })
+            with_admin(&report.reach, |admin| async move { print(&admin.call(routes::GET_USAGE_STORE).await?, report.json) })
         }
         MigrationCommand::Migrate(report) => {
             with_admin(&report.reach, |admin| async move { print(&migrate(&admin).await?, report.json) })
         }
         MigrationCommand::Cancel(report) => with_admin(&report.reach, |admin| async move {
-            print(&admin.delete(MIGRATION_PATH).await?, report.json)
+            print(&admin.call(routes::CANCEL_USAGE_MIGRATION).await?, report.json)
         }),
     }
 }
@@ -36,7 +34,7 @@ pub fn run(command: &MigrationCommand) -> CliResult {
 /// Starts the migration, which the leader carries out, and follows it to its end.
 async fn migrate(admin: &AdminClient) -> Result<UsageStoreResponse, CliError> {
     let host = runtime::current().unwrap_or_else(Host::real);
-    let mut store: UsageStoreResponse = admin.post(MIGRATION_PATH, &serde_json::json!({})).await?;
+    let mut store = admin.call(routes::MIGRATE_USAGE_STORE).await?;
     let mut shown = String::new();
     let mut idle = 0;
     let mut failed = 0;
@@ -57,7 +55,7 @@ async fn migrate(admin: &AdminClient) -> Result<UsageStoreResponse, CliError> {
             ));
         }
         host.sleep(POLL_INTERVAL).await;
-        match admin.get(PATH).await {
+        match admin.call(routes::GET_USAGE_STORE).await {
             Ok(now) => store = now,
             Err(failure) => store.problem = Some(failure.message().to_owned()),
         }

@@ -1,6 +1,6 @@
 //! `portolan auth status`: the identity and the roles that central sees.
 
-use central_api::{HeldRole, MeResponse};
+use central_api::{routes, HeldRole, MeResponse};
 
 use crate::args::ReportArgs;
 use crate::failure::CliResult;
@@ -8,7 +8,7 @@ use crate::out;
 
 pub fn whoami(report: &ReportArgs) -> CliResult {
     super::with_admin(&report.reach, |admin| async move {
-        let me: MeResponse = admin.get("/v1/me").await?;
+        let me = admin.call(routes::GET_ME).await?;
         if report.json {
             return super::print_json(&me);
         }

@@ -1,5 +1,6 @@
 //! Tests of the failover between central nodes, for buffered and for streamed responses.
 
+use central_api::routes;
 use base::Role;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -22,8 +23,8 @@ fn an_edge_that_does_not_respond_is_not_reported_as_an_outage_of_central() {
 #[tokio::test]
 async fn a_request_and_a_download_go_to_the_next_node_if_one_is_unavailable() {
     let (client, _nodes) = cluster(&[(503, ""), (200, "7")]).await;
-    assert_eq!(client.get::<u8>("/v1/x").await.unwrap(), 7);
-    let mut download = client.download("/v1/x").await.unwrap();
+    assert_eq!(client.call(routes::GET_STATUS.returning::<u8>()).await.unwrap(), 7);
+    let mut download = client.download(routes::DOWNLOAD_BACKUP).await.unwrap();
     assert_eq!(download.chunk().await.unwrap().unwrap(), "7");
     assert_eq!(download.chunk().await.unwrap(), None);
 }
@@ -31,15 +32,15 @@ async fn a_request_and_a_download_go_to_the_next_node_if_one_is_unavailable() {
 #[tokio::test]
 async fn only_a_download_passes_a_node_that_lacks_its_route() {
     let (client, _nodes) = cluster(&[(404, ""), (200, "7")]).await;
-    assert!(client.get::<u8>("/v1/x").await.unwrap_err().has_reason(ExitReason::Refused));
-    assert_eq!(client.download("/v1/x").await.unwrap().node, client.nodes[1]);
+    assert!(client.call(routes::GET_STATUS.returning::<u8>()).await.unwrap_err().has_reason(ExitReason::Refused));
+    assert_eq!(client.download(routes::DOWNLOAD_BACKUP).await.unwrap().node, client.nodes[1]);
 }
 
 #[tokio::test]
 async fn a_refusal_is_final_and_keeps_its_message() {
     let (client, _nodes) = cluster(&[(403, r#"{"code": "forbidden", "message": "no"}"#), (200, "7")]).await;
-    assert_eq!(client.get::<u8>("/v1/x").await.unwrap_err().message(), "no");
-    assert_eq!(client.download("/v1/x").await.err().unwrap().message(), "no");
+    assert_eq!(client.call(routes::GET_STATUS.returning::<u8>()).await.unwrap_err().message(), "no");
+    assert_eq!(client.download(routes::DOWNLOAD_BACKUP).await.err().unwrap().message(), "no");
 }
 
 #[tokio::test]
@@ -48,7 +49,7 @@ async fn a_context_saves_the_members_and_begins_with_the_node_that_responded() {
     let cache = |seed: &str| MemberCache { path: dir.path().join("members"), seeds: vec![seed.to_owned()] };
     let (client, _nodes) = cluster(&[(503, ""), (200, "7")]).await;
     let client = client.learning(Some(cache("a:1")));
-    client.get::<u8>("/v1/x").await.unwrap();
+    client.call(routes::GET_STATUS.returning::<u8>()).await.unwrap();
     assert_eq!(client.address(), client.nodes[1]);
 
     let next = |seed| {
@@ -107,7 +108,7 @@ async fn an_outage_of_clickhouse_is_known_by_its_field_and_not_blamed_on_central
         ),
     ] {
         let (client, _nodes) = cluster(&[(503, body)]).await;
-        let error = client.get::<u8>("/v1/x").await.unwrap_err();
+        let error = client.call(routes::GET_STATUS.returning::<u8>()).await.unwrap_err();
         assert!(error.message().starts_with(expected), "{error}");
     }
 }

@@ -1,6 +1,6 @@
 //! The warning of `portolan config plan` about the objects that a reload of `portolan serve` would remove.
 
-use central_api::{ApplyRequest, EpochRow};
+use central_api::{routes, ApplyRequest, EpochRow};
 use central_core::tenants::retention::GRACE_PERIOD;
 
 use super::directory::ServeDirectory;
@@ -32,7 +32,7 @@ async fn find_removals(
 ) -> Result<ObjectNames, CliError> {
     let Some(path) = context::mesh_directory(reach)? else {
         // Only the data directory records which objects the files own.
-        let epochs: Vec<EpochRow> = admin.get("/v1/epochs").await.unwrap_or_default();
+        let epochs = admin.call(routes::LIST_EPOCHS).await.unwrap_or_default();
         if epochs.iter().any(|epoch| epoch.note == EPOCH_NOTE) {
             return Err(CliError::local("that needs --mesh DIR, on the gateway's machine"));
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use base::Epoch;
-use central_api::{
+use central_api::{routes, 
     ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, PlanResponse, RevocationsRequest,
     WIDER_ACCESS_NOTE,
 };
@@ -106,7 +106,7 @@ impl ConfigFiles {
         // `apply` has reported a damaged list.
         let previous = read_json(&dir.applied()).ok().flatten().unwrap_or_default();
         let request = RevocationsRequest { files, secrets, previous };
-        let done: ChangeResponse = admin.post("/v1/revocations", &request).await?;
+        let done = admin.send(routes::APPLY_REVOCATIONS, &request).await?;
         if done.changed {
             tracing::warn!(epoch = %done.epoch, "applied only the revocations of the files: {}", done.text.trim_end());
         }
@@ -118,7 +118,7 @@ impl ConfigFiles {
         let Some(request) = self.resolved()? else { return Ok(true) };
         let owned = read_json(&dir.applied())?.unwrap_or_default();
         let Some(change) = FileChange::plan(admin, request, &owned).await? else { return Ok(true) };
-        Ok(admin.post::<PlanResponse>("/v1/plan", &change.request).await?.faults.is_empty())
+        Ok(admin.send(routes::PLAN_FILES, &change.request).await?.faults.is_empty())
     }
 
     /// Applies the files. Returns the epoch that is then in force, and the text of the changes.
@@ -133,7 +133,7 @@ impl ConfigFiles {
             let Some(change) = FileChange::plan(admin, request, &owned).await? else { continue };
             // If the process dies now, the next start must know both the old objects and the new ones.
             write_json(&dir.applied(), &owned.union(&change.defined).collect::<Vec<_>>())?;
-            match admin.post::<ChangeResponse>("/v1/apply", &change.request).await {
+            match admin.send(routes::APPLY_FILES, &change.request).await {
                 Ok(done) => {
                     write_json(&dir.applied(), &change.defined)?;
                     change.log(&done);
@@ -182,7 +182,7 @@ fn invalid(faults: &[SettingError]) -> CliError {
 
 /// The epoch in force; 0 in a mesh that was never configured.
 pub async fn current_epoch(admin: &AdminClient) -> Result<Epoch, CliError> {
-    let epochs: Vec<EpochRow> = admin.get("/v1/epochs").await?;
+    let epochs = admin.call(routes::LIST_EPOCHS).await?;
     Ok(epochs.first().map_or(Epoch(0), |newest| newest.epoch))
 }
 
@@ -201,10 +201,10 @@ impl FileChange {
         files: &ApplyRequest,
         owned: &ObjectNames,
     ) -> Result<Option<Self>, CliError> {
-        let CatalogResponse { epoch, mut catalog, .. } = admin.get("/v1/catalog").await?;
+        let CatalogResponse { epoch, mut catalog, .. } = admin.call(routes::GET_CATALOG).await?;
         // A pruning plan names exactly the objects that the files do not define.
         let mut request = ApplyRequest { prune: true, ..files.clone() };
-        let planned: PlanResponse = admin.post("/v1/plan", &request).await?;
+        let planned = admin.send(routes::PLAN_FILES, &request).await?;
         if planned.text.is_empty() {
             return Err(invalid(&planned.faults));
         }

@@ -1,5 +1,6 @@
 //! `portolan models available`: the models that a provider or a server offers.
 
+use central_api::routes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -14,10 +15,10 @@ const COLUMNS: [&str; 5] = ["name", "operations", "context", "price.input", "pri
 pub(super) fn run(source: &str, reach: &AdminArgs, as_json: bool) -> CliResult {
     with_admin(reach, |admin| async move {
         let found: Value = if source.contains("://") {
-            admin.post("/v1/server-models", &json!({ "url": source })).await?
+            admin.send(routes::LIST_SERVER_MODELS, &json!({ "url": source })).await?
         } else {
             admin
-                .get(&format!("/v1/presets/{}/models", utf8_percent_encode(source, NON_ALPHANUMERIC)))
+                .call(routes::LIST_KNOWN_MODELS.at(&utf8_percent_encode(source, NON_ALPHANUMERIC)))
                 .await?
         };
         let mut table = Table::new(&COLUMNS);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central_api::{CheckRow, VerifyRequest, VerifyResponse, status_name};
+use central_api::{routes, CheckRow, VerifyRequest, VerifyResponse, status_name};
 use settings::escape_controls;
 use wire::verification::CheckStatus;
 
@@ -21,7 +21,7 @@ pub(super) fn run(arguments: &VerifyArgs, as_json: bool) -> CliResult {
         max_cost: arguments.max_cost,
     };
     with_admin(&arguments.reach, |admin| async move {
-        let report: VerifyResponse = admin.with_timeout(TIMEOUT).post("/v1/verify", &request).await?;
+        let report: VerifyResponse = admin.with_timeout(TIMEOUT).send(routes::VERIFY_MODEL, &request).await?;
         if as_json {
             out::json(&serde_json::to_value(&report).map_err(CliError::local)?);
         } else {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::Name;
 use bytes::Bytes;
-use central_api::{FinishLoginRequest, LoginOutcome, StartLoginRequest, StartedLogin};
+use central_api::{routes, FinishLoginRequest, LoginOutcome, StartLoginRequest, StartedLogin};
 use central_oidc::OAuthError;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -37,7 +37,7 @@ pub(crate) struct BrokeredLogin<'a> {
 impl BrokeredLogin<'_> {
     /// Begins the device flow, or with a `port` the code flow.
     pub(crate) async fn start(&self, port: Option<u16>) -> Result<StartedLogin, CliError> {
-        self.admin.post("/v1/sign-in/start", &StartLoginRequest { issuer: self.issuer.clone(), port }).await
+        self.admin.send(routes::START_SIGN_IN, &StartLoginRequest { issuer: self.issuer.clone(), port }).await
     }
 
     /// Shows the code, and waits until the user has signed in.
@@ -89,7 +89,7 @@ impl BrokeredLogin<'_> {
             verifier: started.verifier.clone(),
             grant,
         };
-        self.admin.post("/v1/sign-in/finish", &request).await
+        self.admin.send(routes::FINISH_SIGN_IN, &request).await
     }
 
     fn session(&self, outcome: LoginOutcome) -> Result<Session, CliError> {

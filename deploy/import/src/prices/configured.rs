@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::KeyHash;
-use central_api::{CatalogResponse, CatalogueEntriesResponse};
+use central_api::{routes, CatalogResponse, CatalogueEntriesResponse};
 use central_core::model_facts::{self, KnownModel};
 use central_core::yaml::{self, ReadOptions, ResolvedSecrets, SourceFile};
 use commands::args::PricedModelArgs;
@@ -91,7 +91,7 @@ pub(super) fn load(options: &PricedModelArgs) -> Result<(Vec<SourceFile>, Vec<Co
     if files.is_empty() {
         let slot = &mut models;
         admin::with_admin(&options.report.reach, |admin| async move {
-            *slot = select(&admin.get::<CatalogResponse>("/v1/catalog").await?.catalog, &options.models)?;
+            *slot = select(&admin.call(routes::GET_CATALOG).await?.catalog, &options.models)?;
             if slot.iter().any(ConfiguredModel::is_wildcard)
                 && let Err(failure) = read_entries(&admin, slot).await
             {
@@ -113,7 +113,7 @@ pub(super) async fn read_entries(
     admin: &commands::client::AdminClient,
     models: &mut [ConfiguredModel],
 ) -> Result<(), CliError> {
-    let mut stored: CatalogueEntriesResponse = admin.get("/v1/catalogue-entries").await?;
+    let mut stored = admin.call(routes::LIST_CATALOGUE_ENTRIES).await?;
     models.iter_mut().for_each(|model| model.entries = stored.models.remove(&model.name));
     Ok(())
 }

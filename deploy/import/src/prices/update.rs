@@ -1,6 +1,6 @@
 //! `portolan models prices update`: gives models the facts of central's model catalogue, or of a public one, in place of their stored ones.
 
-use central_api::{ApplyRequest, CatalogResponse, ChangeResponse, PlanResponse};
+use central_api::{routes, ApplyRequest, CatalogResponse, ChangeResponse, PlanResponse};
 use central_core::model_facts::LATEST;
 use central_core::yaml::{ResolvedSecrets, SourceFile};
 use commands::args::PricesUpdateArgs;
@@ -42,7 +42,7 @@ fn run_once(options: &PricesUpdateArgs) -> CliResult {
     let from = PriceSource::load_all(&options.from)?;
     let now = super::now();
     admin::with_admin(&options.report.reach, |admin| async move {
-        let current: CatalogResponse = admin.get("/v1/catalog").await?;
+        let current = admin.call(routes::GET_CATALOG).await?;
         let models = if from.is_empty() {
             with_latest(items(current.catalog.get("models")), &options.models)?
         } else {
@@ -62,14 +62,14 @@ fn run_once(options: &PricesUpdateArgs) -> CliResult {
             secrets: ResolvedSecrets::default(),
         };
         let (report, summary) = if options.dry_run {
-            let planned: PlanResponse = admin.post("/v1/plan", &request).await?;
+            let planned = admin.send(routes::PLAN_FILES, &request).await?;
             if !planned.faults.is_empty() {
                 return Err(sources::invalid(&planned.faults));
             }
             out::stderr_line("dry run: nothing was changed");
             (json!(planned), planned.text)
         } else {
-            let changed: ChangeResponse = admin.post("/v1/apply", &request).await?;
+            let changed = admin.send(routes::APPLY_FILES, &request).await?;
             if changed.changed {
                 out::stderr_line(format_args!(
                     "applied; `portolan config rollback {}` undoes it",

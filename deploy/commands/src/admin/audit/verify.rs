@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use central_api::routes;
 use central_core::audit::{AuditCheckpoint, AuditVerdict, AuditVerifier, AuditVerifyError};
 use runtime::{Host, OpenMode};
 
-use super::EXPORT_PATH;
 use crate::admin::{print_json, with_admin};
 use crate::args::audit::VerifyAuditArgs;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -38,7 +38,7 @@ pub(super) fn run(options: &VerifyAuditArgs) -> CliResult {
             }
         }),
         None => with_admin(&options.report.reach, |admin| async move {
-            let mut body = admin.download(EXPORT_PATH).await?;
+            let mut body = admin.download(routes::EXPORT_AUDIT_LOG).await?;
             while let Some(bytes) = body.chunk().await? {
                 lines.push(&bytes)?;
             }

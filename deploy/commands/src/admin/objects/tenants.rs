@@ -1,7 +1,7 @@
 //! `portolan tenants create`: a tenant with its first key and its budget.
 
 use base::Name;
-use central_api::{CreateKeyRequest, IssuedKey, KeyBudget, NewTenant};
+use central_api::{routes, CreateKeyRequest, IssuedKey, KeyBudget, NewTenant};
 use central_core::keys::free_name;
 use serde_json::{Value, json};
 use wire::catalog::ObjectKind;
@@ -57,7 +57,7 @@ pub(super) async fn create_with_key(
         new_tenant: Some(NewTenant { fields, budget: budget(options) }),
         ..keys::named_request(options.value("key").unwrap_or(options.name.as_str()), name)?
     };
-    let issued: IssuedKey = admin.post(keys::PATH, &request).await?;
+    let issued = admin.send(routes::MINT_KEY, &request).await?;
     if !options.edit.report.json {
         let budget = if options.value("budget").is_some() { "a budget" } else { "no budget" };
         out::stderr_line(format_args!("Created tenant {name}, with {budget} and this key:"));

@@ -2,7 +2,7 @@
 //! configuration that was read, so it overwrites no concurrent one.
 
 use base::Epoch;
-use central_api::{ApplyRequest, ChangeResponse, ObjectsResponse, PlanResponse};
+use central_api::{routes, ApplyRequest, ChangeResponse, ObjectsResponse, PlanResponse};
 use central_core::plan::edit::{Assignment, assigned_file, without_position};
 use serde_json::{Value, json};
 use settings::{SettingError, escape_controls};
@@ -110,7 +110,7 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
         let set = set.chain(options.fields.iter().cloned()).collect();
         let mut request = edit::request(kind.as_str(), vec![name], set, given);
         request.base = base;
-        let done: ChangeResponse = admin.post("/v1/set", &request).await?;
+        let done = admin.send(routes::SET_FIELDS, &request).await?;
         finish(admin, &done, given).await?;
         if done.changed && fields.keys().any(|path| path.starts_with("price.")) {
             let price = cell(&fetch(admin, kind, &options.name).await?, "price");
@@ -237,11 +237,11 @@ pub async fn commit(
     let mut attempts = 1;
     loop {
         let (request, warnings) = to_request(admin, changes, note, base.unwrap_or(epoch)).await?;
-        let PlanResponse { faults, text, .. } = admin.post("/v1/plan", &request).await?;
+        let PlanResponse { faults, text, .. } = admin.send(routes::PLAN_FILES, &request).await?;
         check(faults)?;
         let done = match is_dry_run {
             true => Ok(ChangeResponse { epoch, changed: false, text }),
-            false => admin.post("/v1/apply", &request).await,
+            false => admin.send(routes::APPLY_FILES, &request).await,
         };
         let is_refused = done.as_ref().is_err_and(|failure| failure.has_reason(ExitReason::Refused));
         if is_refused && base.is_none() && attempts < MAX_ATTEMPTS {
@@ -257,7 +257,7 @@ pub async fn commit(
 
 /// The epoch, by a route that a tenant's admin may also read.
 async fn current_epoch(admin: &AdminClient) -> Result<Epoch, CliError> {
-    Ok(admin.get::<ObjectsResponse>("/v1/catalog/tenants?limit=1").await?.epoch)
+    Ok(admin.call(routes::list_objects(ObjectKind::Tenant).query("limit=1")).await?.epoch)
 }
 
 /// The request for `changes`, and a warning for each object that files own.
