@@ -29,7 +29,6 @@ use super::http::routes::RouteTable;
 use super::usage::parse_time;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-
 const JSON_LINES: &str = "application/x-ndjson";
 
 /// Parts of an export that are queued for the connection.
@@ -42,7 +41,8 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(20);
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::LIST_AUDIT_RECORDS, list, Permission::ReadAudit)
+    table
+        .add(routes::LIST_AUDIT_RECORDS, list, Permission::ReadAudit)
         .page_limit(PAGE_LIMITS)
         .query::<u64>("cursor", "The `next` of the previous page.")
         .query::<TenantName>("tenant", "Only records of this tenant.")
@@ -58,7 +58,8 @@ pub(super) fn routes(table: &mut RouteTable) {
         .query::<String>("until", "Only records before this time.")
         .status(StatusCode::UNPROCESSABLE_ENTITY);
     table.add(routes::GET_AUDIT_CHECKPOINT, checkpoint, Permission::ReadAudit);
-    table.add(routes::EXPORT_AUDIT_LOG, export, Permission::ReadAudit)
+    table
+        .add(routes::EXPORT_AUDIT_LOG, export, Permission::ReadAudit)
         .query::<api::AuditFormat>("format", "The format of the lines.")
         .returns_bytes(JSON_LINES);
 }
@@ -72,7 +73,8 @@ pub(super) async fn record_request(State(admin): SharedState, request: Request, 
     let path = request.uri().path();
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     // The paths whose successful `GET` is recorded, with the action.
-    let reads = [(routes::DOWNLOAD_BACKUP.path, "backup.download"), (routes::EXPORT_AUDIT_LOG.path, "audit.export")];
+    let reads =
+        [(routes::DOWNLOAD_BACKUP.path, "backup.download"), (routes::EXPORT_AUDIT_LOG.path, "audit.export")];
     let sensitive = reads.into_iter().find(|(known, _action)| is_read && *known == path);
     let scope = AuditScope::new(actor, settings::redact(&format!("{} {path}", request.method())));
     let response = AuditScope::enter(Some(scope.clone()), next.run(request)).await;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use central_api::routes;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
+use central_api::routes;
 use central_core::access::Permission;
 use central_services::backup::{BackupExport, ExportError};
 use http::header::CONTENT_TYPE;
@@ -22,7 +22,8 @@ use super::{ActorExtension, AdminState, SharedState};
 const QUEUED_CHUNKS: usize = 8;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::DOWNLOAD_BACKUP, download, Permission::Administer)
+    table
+        .add(routes::DOWNLOAD_BACKUP, download, Permission::Administer)
         .query::<bool>("local", "Whether to send this node's state without asking a majority.")
         .returns_bytes("application/octet-stream");
 }

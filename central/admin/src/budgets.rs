@@ -29,7 +29,8 @@ const SCOPES: [&str; 10] =
 
 pub(super) fn routes(table: &mut RouteTable) {
     let scopes = SchemaSource::Literal(json!({"type": "string", "enum": SCOPES}));
-    table.add(routes::LIST_BUDGET_ACCOUNTS, list, Permission::ReadUsage)
+    table
+        .add(routes::LIST_BUDGET_ACCOUNTS, list, Permission::ReadUsage)
         .query::<TenantName>("tenant", "Only the budgets that pay for this tenant's requests alone.")
         .query::<Name>("key", "Only the budgets of this key, of its app and of its tenant.")
         .param("query", "scope", scopes, "Only the budgets with this kind of scope.")

@@ -22,8 +22,7 @@ use super::propose::ChangeStep;
 use super::{ActorExtension, ApiResult, Json, SharedState};
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::GET_CACHE, counts, ReadMesh)
-        .status(StatusCode::CONFLICT);
+    table.add(routes::GET_CACHE, counts, ReadMesh).status(StatusCode::CONFLICT);
     table.add(routes::PURGE_CACHE, purge, Operate);
 }
 

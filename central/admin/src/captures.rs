@@ -44,13 +44,10 @@ struct NodeReplies {
 
 pub(super) fn routes(table: &mut RouteTable) {
     table.add(routes::START_CAPTURE, start, Administer);
-    table.add(routes::LIST_CAPTURES, list, Administer)
-        .status(StatusCode::CONFLICT);
-    table.add(routes::GET_CAPTURE, show, Administer)
-        .status(StatusCode::CONFLICT);
-    table.add(routes::GET_CAPTURED_REQUEST, read, Administer)
-        .status(StatusCode::CONFLICT)
-        .path_params = vec![SchemaSource::of::<Name>(), requests::request_id_schema()];
+    table.add(routes::LIST_CAPTURES, list, Administer).status(StatusCode::CONFLICT);
+    table.add(routes::GET_CAPTURE, show, Administer).status(StatusCode::CONFLICT);
+    table.add(routes::GET_CAPTURED_REQUEST, read, Administer).status(StatusCode::CONFLICT).path_params =
+        vec![SchemaSource::of::<Name>(), requests::request_id_schema()];
     table.add(routes::STOP_CAPTURE, stop, Administer);
     table.add(routes::DELETE_CAPTURE, delete, Administer);
 }

@@ -27,10 +27,8 @@ use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState, par
 const LARGE_BODY_BYTES: usize = 1024 * 1024;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::PLAN_FILES, plan, Permission::ChangeConfig)
-        .max_body(MAX_FILES_BODY_BYTES);
-    table.add(routes::APPLY_FILES, apply, Permission::ChangeConfig)
-        .max_body(MAX_FILES_BODY_BYTES);
+    table.add(routes::PLAN_FILES, plan, Permission::ChangeConfig).max_body(MAX_FILES_BODY_BYTES);
+    table.add(routes::APPLY_FILES, apply, Permission::ChangeConfig).max_body(MAX_FILES_BODY_BYTES);
     table.add(routes::ROLL_BACK, roll_back, Permission::ChangeConfig);
     table.add(routes::REVOKE_KEY, revoke, Permission::ChangeConfig);
     table.add(routes::RAISE_LEVEL, raise_level, Permission::Administer);

@@ -28,7 +28,6 @@ use crate::console_server::ConsoleListener;
 use crate::console_server::site::ConsoleSite;
 pub use listener::serve;
 
-
 /// The name of the cookie with a session's secret.
 const SESSION_COOKIE: &str = "session";
 
@@ -80,9 +79,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Browser {
     }
 }
 
-impl HandlerInput for Browser {}
+impl<Q> HandlerInput<Q> for Browser {}
 
-impl HandlerInput for Option<axum::Extension<Browser>> {}
+impl<Q> HandlerInput<Q> for Option<axum::Extension<Browser>> {}
 
 pub(super) fn routes(table: &mut RouteTable) {
     sign_in::routes(table);

@@ -27,7 +27,8 @@ use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 const DEFAULT_ENTRIES: u32 = 20;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::READ_CONTENT_LOG, read, ReadContent)
+    table
+        .add(routes::READ_CONTENT_LOG, read, ReadContent)
         .query::<String>("request", "Only the entry of this request id.")
         .query::<Name>("key", "Only the entries of this key.")
         .query::<String>("since", "The earliest time: RFC 3339, Unix milliseconds, or an age such as `24h`.")

@@ -15,7 +15,6 @@ use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-
 pub(super) fn routes(table: &mut RouteTable) {
     table.add(routes::GET_CURRENCY, get, Permission::ReadUsage);
     table.add(routes::SET_CURRENCY, set, Permission::CorrectLedger);

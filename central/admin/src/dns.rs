@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::State;
-use central_api::{routes, DnsEdgeRow, DnsRecordRow, DnsResponse};
+use central_api::{DnsEdgeRow, DnsRecordRow, DnsResponse, routes};
 use central_core::ReplicatedState;
 use central_core::access::Permission::ReadMesh;
 use central_services::acme;
@@ -24,8 +24,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 type Reports = BTreeMap<NodeAddr, DnsReport>;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::GET_DNS, status, ReadMesh)
-        .status(StatusCode::CONFLICT);
+    table.add(routes::GET_DNS, status, ReadMesh).status(StatusCode::CONFLICT);
 }
 
 async fn status(State(admin): SharedState) -> ApiResult<DnsResponse> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::State;
-use central_api::{routes, ApplyRequest, ChangeResponse, EditRequest};
+use central_api::{ApplyRequest, ChangeResponse, EditRequest, routes};
 use central_core::access::Permission;
 use central_core::plan::ResolvedChange;
 use central_core::plan::edit::{self, Assignment, LookupError};

@@ -17,8 +17,7 @@ use super::members::audit;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::ERASE_RETAINED_CONTENT, erase, Administer)
-        .status(StatusCode::CONFLICT);
+    table.add(routes::ERASE_RETAINED_CONTENT, erase, Administer).status(StatusCode::CONFLICT);
 }
 
 async fn erase(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use base::KeyHash;
-use central_api::{routes, GuardrailMatch, GuardrailTestRequest, GuardrailTestResponse};
+use central_api::{GuardrailMatch, GuardrailTestRequest, GuardrailTestResponse, routes};
 use central_core::access::Permission;
 use central_core::plan::edit::without_position;
 use central_core::{objects, yaml};
@@ -23,8 +23,7 @@ const MAX_TEXT_BYTES: usize = 64 * 1024;
 const MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::TEST_GUARDRAIL, test_text, Permission::Administer)
-        .max_body(MAX_REQUEST_BYTES);
+    table.add(routes::TEST_GUARDRAIL, test_text, Permission::Administer).max_body(MAX_REQUEST_BYTES);
 }
 
 async fn test_text(

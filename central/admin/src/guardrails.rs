@@ -15,8 +15,7 @@ use super::http::routes::RouteTable;
 use super::{ApiResult, Json, SharedState};
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::GET_GUARDRAIL_RESULTS, results, ReadMesh)
-        .status(StatusCode::CONFLICT);
+    table.add(routes::GET_GUARDRAIL_RESULTS, results, ReadMesh).status(StatusCode::CONFLICT);
 }
 
 async fn results(State(admin): SharedState) -> ApiResult<api::GuardrailsResponse> {

@@ -43,8 +43,7 @@ const MAX_REQUEST_BYTES: usize = 64 * 1024;
 pub(super) type IssuePlan = Result<Option<Vec<Change>>, AdminError>;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::MINT_KEY, create, Permission::ChangeConfig)
-        .max_body(MAX_REQUEST_BYTES);
+    table.add(routes::MINT_KEY, create, Permission::ChangeConfig).max_body(MAX_REQUEST_BYTES);
     table.add(routes::ROTATE_KEY, rotate, Permission::ChangeConfig);
     list::routes(table);
 }

@@ -24,14 +24,16 @@ const EVENT_STREAM: &str = "text/event-stream";
 pub(super) fn routes(table: &mut RouteTable) {
     let route = table.add(routes::GET_LIVE_SUMMARY, summary, Permission::ReadMesh);
     describe_filters(route);
-    let route = table.add(routes::STREAM_LIVE_SUMMARIES, events, Permission::ReadMesh)
-        .returns_bytes(EVENT_STREAM);
+    let route =
+        table.add(routes::STREAM_LIVE_SUMMARIES, events, Permission::ReadMesh).returns_bytes(EVENT_STREAM);
     describe_filters(route);
     let ranges = SchemaSource::Literal(json!({"type": "string", "enum": ["hour", "day"], "default": "hour"}));
-    table.add(routes::GET_LIVE_SERIES, series, Permission::ReadMesh)
+    table
+        .add(routes::GET_LIVE_SERIES, series, Permission::ReadMesh)
         .param("query", "range", ranges, "An hour in steps of 10 s, or a day in steps of 1 min.")
         .query::<WallMs>("since", "Only points and marks after this time, in Unix milliseconds.");
-    table.add(routes::LIST_PROBLEMS, problems, Permission::ReadUsage)
+    table
+        .add(routes::LIST_PROBLEMS, problems, Permission::ReadUsage)
         .query::<bool>("history", "Adds the problems that closed in the past week.");
 }
 

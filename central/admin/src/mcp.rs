@@ -30,7 +30,8 @@ use super::{ActorExtension, ApiResult, Json, SharedState};
 const NO_SERVER: &str = "no MCP server has that name; `portolan mcp tools` lists them";
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::LIST_MCP_SERVERS, servers, ReadMesh)
+    table
+        .add(routes::LIST_MCP_SERVERS, servers, ReadMesh)
         .query::<ModelName>("server", "Only this server, with the definitions of its tools.")
         .query::<bool>("refresh", "Whether the edges first fetch the lists again.")
         .status(StatusCode::NOT_FOUND)

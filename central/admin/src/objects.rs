@@ -13,7 +13,7 @@ use central_core::ReplicatedState;
 use central_core::access::Permission;
 use central_core::objects::{self, ObjectPage, PageQuery};
 use http::header::ETAG;
-use http::{Method, HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use serde_json::json;
 use settings::redact;
 use wire::catalog::{ObjectId, ObjectKind, Owner};
@@ -67,7 +67,8 @@ fn read_routes(table: &mut RouteTable, kind: ObjectKind) {
             json!({"type": "string", "pattern": "^[A-Za-z0-9._-]{1,63}/[A-Za-z0-9._-]{1,63}$"}),
         ),
     };
-    let route = table.add(routes::list_objects(kind), handler, Permission::ReadConfig)
+    let route = table
+        .add(routes::list_objects(kind), handler, Permission::ReadConfig)
         .page_limit(PAGE_LIMITS)
         .param("query", "cursor", cursor, "The `next` of the previous page.")
         .query::<String>("prefix", "Only the names that begin with this. An app's name is `TENANT/APP`.")
@@ -111,16 +112,23 @@ fn write_routes(table: &mut RouteTable, kind: ObjectKind) {
             Verb::Create => (Method::POST, format!("Creates one {noun}, which the API owns.")),
             Verb::Replace => (
                 Method::PUT,
-                format!("Replaces one {noun}; omitted fields get their defaults, and omitted secrets are kept."),
+                format!(
+                    "Replaces one {noun}; omitted fields get their defaults, and omitted secrets are kept."
+                ),
             ),
             Verb::Patch => (Method::PATCH, format!("Changes one {noun} by a JSON Merge Patch (RFC 7396).")),
             Verb::Delete => {
                 (Method::DELETE, format!("Deletes one {noun}; 422 lists the objects that still refer to it."))
             }
         };
-        let path = if verb == Verb::Create { routes::list_objects(kind).path } else { routes::get_object(kind).path };
+        let path = if verb == Verb::Create {
+            routes::list_objects(kind).path
+        } else {
+            routes::get_object(kind).path
+        };
         let name = format!("{}_{}_object", verb.as_str(), kind.as_str());
-        let declared = routes::Route::<(), api::ObjectChangeResponse>::new(method, path.into(), name, summary);
+        let declared =
+            routes::Route::<(), api::ObjectChangeResponse>::new(method, path.into(), name, summary);
         let route = table.add(declared, handler, Permission::ChangeConfig);
         if verb != Verb::Create {
             route.path_params = name_schemas(kind);
@@ -131,9 +139,12 @@ fn write_routes(table: &mut RouteTable, kind: ObjectKind) {
 
 fn describe_write(route: &mut Route, kind: ObjectKind, verb: Verb) {
     let note = SchemaSource::Literal(json!({"type": "string", "maxLength": MAX_NOTE_CHARS}));
-    route
-        .query::<bool>("dry_run", "Whether to validate and describe the change without making it.")
-        .param("query", "note", note, "The reason, stored with the epoch.");
+    route.query::<bool>("dry_run", "Whether to validate and describe the change without making it.").param(
+        "query",
+        "note",
+        note,
+        "The reason, stored with the epoch.",
+    );
     route.request = match verb {
         Verb::Create | Verb::Replace => Some(object_content(kind)),
         Verb::Patch => Some(Content {

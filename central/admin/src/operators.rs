@@ -31,11 +31,10 @@ const MAX_REQUEST_BYTES: usize = 16 * 1024;
 #[derive(Clone, Debug)]
 pub(super) struct ClientCertificate(pub(super) Arc<[u8]>);
 
-impl HandlerInput for Option<Extension<ClientCertificate>> {}
+impl<Q> HandlerInput<Q> for Option<Extension<ClientCertificate>> {}
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::SIGN_OPERATOR_CERTIFICATE, sign, Permission::Administer)
-        .max_body(MAX_REQUEST_BYTES);
+    table.add(routes::SIGN_OPERATOR_CERTIFICATE, sign, Permission::Administer).max_body(MAX_REQUEST_BYTES);
 }
 
 async fn sign(
@@ -68,7 +67,12 @@ async fn sign(
     let roles =
         admin.consensus.read(|state| Grants::of(&state.certificate_holder(&signed.name), state.catalog()));
     signed.roles = Some(super::access::held_roles(&roles));
-    let event = AuditEvent::new(AuditCategory::Change, audit_actor(&by), &format!("POST {PATH}"), action);
+    let event = AuditEvent::new(
+        AuditCategory::Change,
+        audit_actor(&by),
+        &format!("POST {}", routes::SIGN_OPERATOR_CERTIFICATE.path),
+        action,
+    );
     admin.audit.commit(event.with_target(&format!("{} for {} days", signed.name, request.days))).await?;
     Ok(Json(signed))
 }

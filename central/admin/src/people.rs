@@ -35,13 +35,12 @@ struct PersonalForms {
 type FormEdit<'a> = &'a (dyn Fn(&Catalog, &mut PersonalForms) -> Result<(), AdminError> + Sync);
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::SET_PERSONAL_KEYS, set_terms, Permission::ChangeConfig)
-        .max_body(MAX_REQUEST_BYTES);
-    table.add(routes::LIST_PEOPLE, list_people, Permission::ReadUsage)
+    table.add(routes::SET_PERSONAL_KEYS, set_terms, Permission::ChangeConfig).max_body(MAX_REQUEST_BYTES);
+    table
+        .add(routes::LIST_PEOPLE, list_people, Permission::ReadUsage)
         .query::<String>("cursor", "The `next` of the previous page.")
         .page_limit(PAGE_LIMITS);
-    table.add(routes::SET_PERSON, set_person, Permission::ChangeConfig)
-        .max_body(MAX_REQUEST_BYTES);
+    table.add(routes::SET_PERSON, set_person, Permission::ChangeConfig).max_body(MAX_REQUEST_BYTES);
 }
 
 async fn set_terms(

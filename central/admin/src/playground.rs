@@ -95,7 +95,8 @@ impl Drop for RequestSlot {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::RUN_PLAYGROUND_REQUEST, relay, Permission::ChangeConfig)
+    table
+        .add(routes::RUN_PLAYGROUND_REQUEST, relay, Permission::ChangeConfig)
         .returns_bytes("text/event-stream")
         .headers
         .push((EDGE_HEADER, "The edge that responded. An error of the admin API itself lacks this header."));
@@ -130,7 +131,7 @@ async fn relay(
     let event = AuditEvent::new(
         AuditCategory::Change,
         audit_actor(&by),
-        &format!("POST {PATH}"),
+        &format!("POST {}", routes::RUN_PLAYGROUND_REQUEST.path),
         "playground.request",
     );
     admin

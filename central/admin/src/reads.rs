@@ -20,13 +20,16 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.add(routes::GET_CATALOG, catalog, Permission::ReadConfig);
     table.add(routes::EXPORT_CATALOG, export, Permission::ReadMesh);
     table.add(routes::LIST_EPOCHS, epochs, Permission::ReadConfig);
-    table.add(routes::GET_PROPAGATION, propagation, Permission::ReadConfig)
+    table
+        .add(routes::GET_PROPAGATION, propagation, Permission::ReadConfig)
         .query::<u64>("revision", "The `revision` of an earlier response, to ignore the changes since then.");
     table.add(routes::GET_STATUS, status, Permission::ReadMesh);
-    table.add(routes::GET_METRICS, metrics, Permission::ReadMesh)
+    table
+        .add(routes::GET_METRICS, metrics, Permission::ReadMesh)
         .returns_bytes("text/plain")
         .returns_bytes("application/openmetrics-text");
-    table.add(routes::GET_LEDGER, ledger, Permission::ReadMesh)
+    table
+        .add(routes::GET_LEDGER, ledger, Permission::ReadMesh)
         .query::<bool>("unbalanced", "Whether to list only the windows that do not balance.");
     table.add(routes::LIST_LEASES, leases, Permission::ReadMesh);
     table.add(routes::GET_CLOCKS, clocks, Permission::ReadMesh);

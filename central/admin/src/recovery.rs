@@ -25,7 +25,6 @@ use super::members::audit;
 use super::removal::refusal;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-
 const EDGE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_LOST_NAMES: usize = 1_024;
 

@@ -20,10 +20,8 @@ use super::requests::request_id_schema;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::GET_REFUSAL, refusal, Permission::ReadUsage)
-        .path_params = vec![request_id_schema()];
-    table.add(routes::GET_FAILURE, failure, Permission::ReadUsage)
-        .path_params = vec![request_id_schema()];
+    table.add(routes::GET_REFUSAL, refusal, Permission::ReadUsage).path_params = vec![request_id_schema()];
+    table.add(routes::GET_FAILURE, failure, Permission::ReadUsage).path_params = vec![request_id_schema()];
 }
 
 async fn refusal(

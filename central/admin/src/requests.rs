@@ -41,7 +41,8 @@ const DEFAULT_RANGE_MS: u64 = 3_600_000;
 
 pub(super) fn routes(table: &mut RouteTable) {
     const TIME: &str = "Unix milliseconds, an RFC 3339 time, or an age such as `15m`";
-    table.add(routes::SEARCH_REQUESTS, search, Permission::ReadUsage)
+    table
+        .add(routes::SEARCH_REQUESTS, search, Permission::ReadUsage)
         .query::<String>("q", "Terms that must all match, such as `tenant:acme outcome:failed`.")
         .query::<String>(
             "from",
@@ -57,9 +58,8 @@ pub(super) fn routes(table: &mut RouteTable) {
         .status(StatusCode::CONFLICT)
         .status(StatusCode::UNPROCESSABLE_ENTITY);
     for route in [routes::GET_REQUEST, routes::GET_CALL] {
-        table.add(route, lookup::show, Permission::ReadUsage)
-            .status(StatusCode::CONFLICT)
-            .path_params = vec![request_id_schema()];
+        table.add(route, lookup::show, Permission::ReadUsage).status(StatusCode::CONFLICT).path_params =
+            vec![request_id_schema()];
     }
 }
 

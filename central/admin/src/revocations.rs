@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use central_api::{routes, ChangeResponse, RevocationsRequest};
+use central_api::{ChangeResponse, RevocationsRequest, routes};
 use central_core::access::{self, Permission, RevocationContext};
 use central_core::yaml::{self, ReadOptions, ResolvedSecrets};
 use central_core::{CatalogChange, Command};
@@ -28,8 +28,7 @@ const VAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_NAMED: usize = 20;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::APPLY_REVOCATIONS, apply, Permission::Administer)
-        .max_body(MAX_FILES_BODY_BYTES);
+    table.add(routes::APPLY_REVOCATIONS, apply, Permission::Administer).max_body(MAX_FILES_BODY_BYTES);
 }
 
 async fn apply(

@@ -21,7 +21,6 @@ use super::http::extract::JsonBody;
 use super::http::routes::RouteTable;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-
 /// The time for one edge to answer, which includes its wait for the current configuration.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The most edges that are asked until one responds.

@@ -18,8 +18,7 @@ use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
 const MAX_REQUEST_BYTES: usize = 256 * 1024;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::TRANSFER_CREDENTIALS, transfer, Permission::Administer)
-        .max_body(MAX_REQUEST_BYTES);
+    table.add(routes::TRANSFER_CREDENTIALS, transfer, Permission::Administer).max_body(MAX_REQUEST_BYTES);
 }
 
 async fn transfer(

@@ -30,12 +30,12 @@ const MAX_LIFETIME_S: u64 = 366 * 86_400;
 const MAX_REQUEST_BYTES: usize = 16 * 1024;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::LIST_ADMIN_TOKENS, list, Permission::ReadConfig)
+    table
+        .add(routes::LIST_ADMIN_TOKENS, list, Permission::ReadConfig)
         .query::<String>("tenant", "Only the tokens whose own role is in this tenant.")
         .query::<String>("cursor", "The `next` of the previous page.")
         .page_limit(PAGE_LIMITS);
-    table.add(routes::CREATE_ADMIN_TOKEN, create, Permission::ChangeConfig)
-        .max_body(MAX_REQUEST_BYTES);
+    table.add(routes::CREATE_ADMIN_TOKEN, create, Permission::ChangeConfig).max_body(MAX_REQUEST_BYTES);
     table.add(routes::REVOKE_ADMIN_TOKEN, revoke, Permission::ChangeConfig);
 }
 

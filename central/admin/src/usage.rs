@@ -57,7 +57,8 @@ struct UsageParams {
 
 pub(super) fn routes(table: &mut RouteTable) {
     report::routes(table);
-    let route = table.add(routes::LIST_RECEIPTS, receipts, Permission::ReadUsage)
+    let route = table
+        .add(routes::LIST_RECEIPTS, receipts, Permission::ReadUsage)
         .query::<String>("request", "Only the receipts of this request id.")
         .page_limit(RECEIPT_LIMITS);
     describe_filters(route);

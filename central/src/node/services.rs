@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use central_admin::AdminState;
-use central_services::acme::{AcmeDelivery, CertificateIssuer};
 use central_admin::integrations::{Service, ServiceSettings};
+use central_services::acme::{AcmeDelivery, CertificateIssuer};
 use central_services::usage::export::{ExportStatus, Exporter};
 use central_services::usage::{clickhouse, kafka};
-use egress::UpstreamTls;
 use central_services::vault::CredentialRefresher;
+use egress::UpstreamTls;
 use futures_util::FutureExt as _;
 use runtime::AbortOnDrop;
 use tokio::sync::watch;

@@ -5,8 +5,8 @@ pub(crate) mod restore;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use central_api::routes;
 use central::backup::{BackupError, BackupSummary, VerifiedBackup};
+use central_api::routes;
 use commands::args::backup::{BackupArgs, BackupCommand, CreateArgs};
 use commands::client::AdminClient;
 use commands::failure::{CliError, CliResult, ExitReason};
@@ -102,7 +102,8 @@ async fn download(
 ) -> CliResult {
     let failed = |error: io::Error| write_failure(file, &error);
     let written = host.disk().open(partial, OpenMode::Create).await.map_err(failed)?;
-    let mut body = admin.download(routes::DOWNLOAD_BACKUP.query(if local { "local=true" } else { "" })).await?;
+    let mut body =
+        admin.download(routes::DOWNLOAD_BACKUP.query(if local { "local=true" } else { "" })).await?;
     let mut size = 0;
     let mut progress = ProgressLine::new(host, "downloading");
     while let Some(chunk) = body.chunk().await? {

@@ -16,10 +16,11 @@ const KINDS: [SchemaKind; 3] = [SchemaKind::Config, SchemaKind::Edge, SchemaKind
 
 #[test]
 fn generated_node_schemas_are_current() {
-    for (node, fields) in
-        [("edge", edge::config::Config::FIELDS), ("central", central::config::CentralConfig::FIELDS)]
-    {
-        let schema = file_schema(&format!("Portolan {node}.toml"), &format!("{node}/src/config.rs"), fields);
+    for (node, source, fields) in [
+        ("edge", "edge/front/src/config.rs", edge::config::Config::FIELDS),
+        ("central", "central/src/config.rs", central::config::CentralConfig::FIELDS),
+    ] {
+        let schema = file_schema(&format!("Portolan {node}.toml"), source, fields);
         generated::check_file(&format!("deploy/schemas/{node}.schema.json"), &schema_text(&schema)).unwrap();
     }
 }

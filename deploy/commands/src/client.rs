@@ -208,7 +208,8 @@ impl AdminClient {
 
     /// Calls a route whose response is streamed instead of buffered.
     pub async fn download(&self, route: Route<(), ()>) -> Result<Download, CliError> {
-        let request = AdminRequest { method: route.method, path: &route.path, body: Bytes::new(), is_download: true };
+        let request =
+            AdminRequest { method: route.method, path: &route.path, body: Bytes::new(), is_download: true };
         Ok(Box::pin(self.perform(&request)).await?.rest)
     }
 

@@ -93,7 +93,9 @@ fn an_aborted_generation_is_no_answer() {
 }
 
 async fn start(settings: &str) -> TwoEdgeSetup {
-    let stage = TwoEdgeSetup::start(&format!("{settings} preset: vllm, output_cap: 64, {PRICE}")).await;
+    let serving = if settings.contains("serving:") { "" } else { "serving: {probe: false}," };
+    let stage =
+        TwoEdgeSetup::start(&format!("{settings} {serving} preset: vllm, output_cap: 64, {PRICE}")).await;
     stage.use_newest_level();
     stage
 }

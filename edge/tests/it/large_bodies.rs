@@ -233,6 +233,6 @@ async fn a_job_removes_the_quotes_of_a_large_request_from_the_recorded_error() {
     let response = Box::pin(setup.world.caller().chat(chat("m", &large_text()).to_string())).await;
     let record = setup.world.records(1).await.pop().unwrap().to_string();
     assert!(record.contains("Refused:[request text]") && !record.contains("word word"), "{record}");
-    // The second job looks for a repair.
-    assert_eq!((response.status.as_u16(), setup.jobs.take()), (400, 2));
+    // The other jobs add the cache salt, remove it after the refusal, and look for a repair.
+    assert_eq!((response.status.as_u16(), setup.jobs.take()), (400, 4));
 }

@@ -51,7 +51,7 @@ mod private_models;
 mod queries;
 // The HTTP/3 client uses the edge's own adapter between h3 and quinn.
 #[path = "../../front/src/ingress/quic.rs"]
-#[expect(dead_code, reason = "a client does not use the server's half")]
+#[expect(dead_code, unreachable_pub, reason = "a client does not use the server's half")]
 #[expect(clippy::allow_attributes, reason = "that lint cannot be expected")]
 #[allow(unfulfilled_lint_expectations, reason = "tests may panic, so the file needs no exception here")]
 mod quic;

@@ -36,6 +36,8 @@ const LARGE_REQUEST: Cost =
     Cost { allocations: 90, bytes: 290_000, writes: 4, computes: 0, spawns: 0, polls: 3 };
 const PROVIDER_REQUEST: Cost = Cost { allocations: 91, bytes: 45_000, ..SMALL_REQUEST };
 const LARGE_PROVIDER_REQUEST: Cost = Cost { allocations: 104, ..LARGE_REQUEST };
+const SALTED_REQUEST: Cost = Cost { allocations: 80, bytes: 46_000, ..SMALL_REQUEST };
+const LARGE_SALTED_REQUEST: Cost = Cost { bytes: 495_000, ..LARGE_REQUEST };
 const CHUNK: Cost = Cost { allocations: 2, bytes: 200, writes: 1, computes: 0, spawns: 0, polls: 1 };
 const BYTES_PER_OPEN_STREAM: i64 = 61_000;
 
@@ -190,7 +192,13 @@ impl MeasuredEdge {
     }
 }
 
-fn at_replica(catalog: &mut Catalog, _url: &str) {
+fn at_replica(catalog: &mut Catalog, url: &str) {
+    at_replica_with_salt(catalog, url);
+    catalog.models.get_mut("tiny").unwrap().serving.cache_salt = Some(false);
+}
+
+/// A server that may be an inference engine gets a cache salt, for which the body is written again.
+fn at_replica_with_salt(catalog: &mut Catalog, _url: &str) {
     catalog.models.get_mut("tiny").unwrap().output_cap = Some(Tokens(4_096));
 }
 
@@ -198,7 +206,7 @@ fn at_replica(catalog: &mut Catalog, _url: &str) {
 fn at_provider(catalog: &mut Catalog, url: &str) {
     *catalog = stage::catalog(&format!(
         "providers: [{{name: p, direct: [here], base_url: '{url}'}}]\n\
-         models: [{{name: 'p/*', provider: p, flat_price: true, short_names: true, {PRICE}, output_cap: 4096}}]"
+         models: [{{name: 'p/*', provider: p, flat_price: true, short_names: true, serving: {{cache_salt: false}}, {PRICE}, output_cap: 4096}}]"
     ));
     catalog.models.remove("tiny");
     let model = catalog.models.get_mut("p/*").unwrap();
@@ -242,6 +250,12 @@ fn a_request_of_1_kb_over_tls_and_http2_stays_within_its_recorded_cost() {
 #[test]
 fn a_request_of_100_kb_stays_within_its_recorded_cost() {
     request_cost(100_000, Transport::Plain1, at_replica).assert_within(LARGE_REQUEST);
+}
+
+#[test]
+fn requests_with_a_cache_salt_stay_within_their_recorded_cost() {
+    request_cost(1_000, Transport::Plain1, at_replica_with_salt).assert_within(SALTED_REQUEST);
+    request_cost(100_000, Transport::Plain1, at_replica_with_salt).assert_within(LARGE_SALTED_REQUEST);
 }
 
 #[test]

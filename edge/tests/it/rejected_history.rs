@@ -38,7 +38,7 @@ impl Setup {
         let host = Host::real();
         let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
         let catalog = stage::catalog(&format!(
-            "models: [{{name: m, {model}, output_cap: 4000, serving: {{probe: false}}, replicas: [{{name: a, region: here, url: '{}'}}]}}]",
+            "models: [{{name: m, {model}, output_cap: 4000, serving: {{probe: false, cache_salt: false}}, replicas: [{{name: a, region: here, url: '{}'}}]}}]",
             server.url
         ));
         let validity = std::time::Duration::from_secs(3_600);

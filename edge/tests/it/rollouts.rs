@@ -44,7 +44,7 @@ impl Setup {
         let model = |name: &str, price: u32, url: &str| {
             format!(
                 "{{name: {name}, context: 1000, output_cap: 100, price: {{input: {price}, output: {price}}}, \
-                 replicas: [{{name: a, region: here, url: '{url}'}}]}}"
+                 serving: {{cache_salt: false}}, replicas: [{{name: a, region: here, url: '{url}'}}]}}"
             )
         };
         let baseline = model("old", 1, &old.url);

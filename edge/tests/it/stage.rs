@@ -64,7 +64,9 @@ impl TwoEdgeSetup {
         let budget =
             Budget { limit: Amount(limit), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
         // The test takes each request at the server for its own. On a slow machine, one would be a health check.
-        let serving = if model.contains("serving:") { "" } else { "serving: {probe: false}, " };
+        // A cache salt would be added to each body, and a refused request sent again without it.
+        let serving =
+            if model.contains("serving:") { "" } else { "serving: {probe: false, cache_salt: false}, " };
         let mut catalog = catalog(&format!(
             "models: [{{name: m, {serving}{model}, replicas: [{{name: one, region: there, url: '{scheme}://{address}'}}]}}]"
         ));

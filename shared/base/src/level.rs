@@ -70,7 +70,21 @@ fn require<E: ser::Error>(pass: CodecPass, level: u16) -> E {
     E::custom("the value requires a higher format level")
 }
 
+/// A field of level `L`, borrowed from its struct.
+struct SinceField<'a, const L: u16, T>(&'a T);
+
+impl<const L: u16, T: Serialize + Default + PartialEq> Serialize for SinceField<'_, L, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Since::<L>::serialize(self.0, serializer)
+    }
+}
+
 impl<const L: u16> Since<L> {
+    /// A marked field for a tuple or a handwritten `Serialize`, where its attribute has no effect.
+    pub fn field<T: Serialize + Default + PartialEq>(value: &T) -> impl Serialize {
+        SinceField::<L, T>(value)
+    }
+
     pub fn serialize<T: Serialize + Default + PartialEq, S: Serializer>(
         value: &T,
         serializer: S,

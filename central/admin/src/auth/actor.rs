@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use central_api::routes;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use base::{Name, Role, WallMs};
+use central_api::routes;
 use central_core::ReplicatedState;
 use central_core::access::sources::SourceCommand;
 use central_core::access::{Grants, Permission, Principal, Reach};

@@ -112,8 +112,7 @@ pub(crate) enum BearerError {
 }
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    table.add(routes::GET_SIGN_IN, sign_in_options, Permission::Authenticated)
-        .public();
+    table.add(routes::GET_SIGN_IN, sign_in_options, Permission::Authenticated).public();
 }
 
 async fn sign_in_options(State(admin): SharedState) -> Json<api::SignInResponse> {

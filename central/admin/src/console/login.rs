@@ -28,15 +28,11 @@ const MAX_REQUEST_BYTES: usize = 16 * 1024;
 
 type Caller = Option<Extension<Stranger>>;
 
-impl HandlerInput for Caller {}
+impl<Q> HandlerInput<Q> for Caller {}
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::START_SIGN_IN, start, Permission::Authenticated)
-        .max_body(MAX_REQUEST_BYTES)
-        .public();
-    table.add(routes::FINISH_SIGN_IN, finish, Permission::Authenticated)
-        .max_body(MAX_REQUEST_BYTES)
-        .public();
+    table.add(routes::START_SIGN_IN, start, Permission::Authenticated).max_body(MAX_REQUEST_BYTES).public();
+    table.add(routes::FINISH_SIGN_IN, finish, Permission::Authenticated).max_body(MAX_REQUEST_BYTES).public();
     table.add(routes::DELETE_SIGN_IN_SESSION, sign_out, Permission::Authenticated);
 }
 

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use central_api::routes;
 use axum::extract::State;
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use base::Name;
+use central_api::routes;
 use central_core::access::Permission;
 use central_core::audit::AuditActor;
 use central_oidc::flow::parameter;
@@ -18,9 +18,9 @@ use http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 use signing::oauth2::form;
 
+use super::Browser;
 use super::issuer::failed;
 use super::sign_in::new_secret;
-use super::Browser;
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
 use crate::http::paging::QueryReader;
@@ -49,7 +49,8 @@ pub(super) fn routes(table: &mut RouteTable) {
         route.returns_bytes("text/plain").public().successes = vec![StatusCode::SEE_OTHER];
     };
     redirects(
-        table.add(routes::START_CONSOLE_SIGN_IN, start, Permission::Authenticated)
+        table
+            .add(routes::START_CONSOLE_SIGN_IN, start, Permission::Authenticated)
             .query::<Name>("issuer", "The issuer, if the mesh has several.")
             .query::<String>("next", "The console's page to return to, such as `/spend`."),
     );

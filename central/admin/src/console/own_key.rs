@@ -24,7 +24,8 @@ const MAX_DAYS: u64 = 366;
 const DAY_MS: u64 = 86_400_000;
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::GET_OWN_KEY, own_key, Permission::Authenticated)
+    table
+        .add(routes::GET_OWN_KEY, own_key, Permission::Authenticated)
         .query::<u64>("days", "The number of days of usage, including today: 30 by default, and at most 366.")
         .status(http::StatusCode::UNPROCESSABLE_ENTITY);
 }

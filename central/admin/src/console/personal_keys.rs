@@ -22,7 +22,6 @@ use crate::http::routes::RouteTable;
 use crate::keys::secret::GeneratedSecret;
 use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState, budgets, keys};
 
-
 pub(super) fn routes(table: &mut RouteTable) {
     table.add(routes::GET_PERSONAL_KEYS, show, Permission::Authenticated);
     table.add(routes::MINT_PERSONAL_KEY, create, Permission::Authenticated);

@@ -2,24 +2,23 @@
 
 use std::sync::Arc;
 
-use central_api::routes;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use base::KeyHash;
+use central_api::routes;
 use central_core::ReplicatedState;
 use central_core::access::{ConsoleCredential, Principal};
 use futures_util::StreamExt as _;
 use http::HeaderMap;
 use http::header::ORIGIN;
 
-use super::listener::is_event_stream;
 use super::Browser;
+use super::listener::is_event_stream;
 use crate::auth::{actor, bearer};
 use crate::http::error::AdminError;
 use crate::{AdminState, SharedState};
-
 
 /// Another site can send this header only after a CORS preflight, which the listener never grants.
 const CONSOLE_HEADER: &str = "x-portolan-console";
@@ -32,7 +31,12 @@ pub(super) async fn authenticate(
     next: Next,
 ) -> Result<Response, AdminError> {
     // The paths that need no session.
-    let public_paths = [routes::GET_CONSOLE_SIGN_IN.path, routes::CREATE_CONSOLE_SESSION.path, routes::START_CONSOLE_SIGN_IN.path, routes::FINISH_CONSOLE_SIGN_IN.path];
+    let public_paths = [
+        routes::GET_CONSOLE_SIGN_IN.path,
+        routes::CREATE_CONSOLE_SESSION.path,
+        routes::START_CONSOLE_SIGN_IN.path,
+        routes::FINISH_CONSOLE_SIGN_IN.path,
+    ];
     let is_public = public_paths.contains(&request.uri().path().into());
     if !is_public && browser.session.is_none() && bearer::credential(request.headers()).is_some() {
         return Ok(Box::pin(bearer::run(&admin, &browser.slot, browser.peer, request, next)).await);

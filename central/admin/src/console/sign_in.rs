@@ -41,15 +41,15 @@ pub(super) struct StartedSession {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::CREATE_CONSOLE_LINK, create_link, Permission::Authenticated)
+    table
+        .add(routes::CREATE_CONSOLE_LINK, create_link, Permission::Authenticated)
         .max_body(MAX_REQUEST_BYTES);
-    table.add(routes::GET_CONSOLE_SIGN_IN, options, Permission::Authenticated)
-        .public();
-    table.add(routes::CREATE_CONSOLE_SESSION, sign_in, Permission::Authenticated)
+    table.add(routes::GET_CONSOLE_SIGN_IN, options, Permission::Authenticated).public();
+    table
+        .add(routes::CREATE_CONSOLE_SESSION, sign_in, Permission::Authenticated)
         .max_body(MAX_REQUEST_BYTES)
         .public();
-    table.add(routes::DELETE_CONSOLE_SESSION, sign_out, Permission::Authenticated)
-        .public();
+    table.add(routes::DELETE_CONSOLE_SESSION, sign_out, Permission::Authenticated).public();
 }
 
 async fn create_link(

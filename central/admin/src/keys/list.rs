@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::{Name, TenantName, WallMs};
-use central_api::{routes, ApiKeyRow, KeyPage, KeyState};
+use central_api::{ApiKeyRow, KeyPage, KeyState, routes};
 use central_core::access::{Permission, Reach};
 use central_core::catalog::IndexedCatalog;
 use central_core::keys::{self, KeyRecords};
@@ -25,7 +25,8 @@ pub(super) fn routes(table: &mut RouteTable) {
     let owners = json!({"type": "string", "enum": ["files", "api"]});
     let labels =
         json!({"type": "array", "items": {"type": "string", "pattern": "="}, "maxItems": MAX_LABELS});
-    table.add(routes::LIST_API_KEYS, list, Permission::ReadConfig)
+    table
+        .add(routes::LIST_API_KEYS, list, Permission::ReadConfig)
         .query::<TenantName>("tenant", "Only the keys of this tenant.")
         .query::<Name>("app", "Only the keys of apps of this name.")
         .query::<String>("prefix", "Only the keys whose names start with this.")

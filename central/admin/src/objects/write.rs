@@ -23,7 +23,7 @@ use serde_json::{Map, Value};
 use settings::{SettingError, redact};
 use wire::catalog::{Catalog, ObjectId, ObjectKind, Owner};
 
-use super::{NameParams, conditions, list_path, no_object, parse_name, types};
+use super::{NameParams, conditions, no_object, parse_name, types};
 use crate::auth::actor::Actor;
 use crate::catalog::audit;
 use crate::http::error::AdminError;
@@ -203,7 +203,9 @@ impl ObjectWrite {
     fn response(&self, done: ChangeResponse, Outcome { plan, object, .. }: Outcome) -> Response {
         let is_created = self.verb == Verb::Create && !self.dry_run;
         let etag = object.as_ref().filter(|_object| !self.dry_run).map(conditions::etag);
-        let location = is_created.then(|| format!("{}/{}", list_path(self.kind), objects::name_of(&self.id)));
+        let location = is_created.then(|| {
+            format!("{}/{}", central_api::routes::list_objects(self.kind).path, objects::name_of(&self.id))
+        });
         let mut headers = HeaderMap::new();
         for (name, value) in [(ETAG, etag), (LOCATION, location)] {
             if let Some(value) = value.and_then(|value| HeaderValue::try_from(value.into_bytes()).ok()) {

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use base::{Era, Revision, TenantName};
-use central_api::{routes, ExportedReceipt, ReceiptExportPage};
+use central_api::{ExportedReceipt, ReceiptExportPage, routes};
 use central_core::access::{Permission, Reach};
 use central_services::usage::Freshness;
 use http::StatusCode;
@@ -20,7 +20,8 @@ use crate::{ActorExtension, ApiResult, Json, SharedState};
 const PAGE_LIMITS: (usize, usize) = (1_000, 10_000);
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.add(routes::EXPORT_RECEIPTS, export, Permission::ReadUsage)
+    table
+        .add(routes::EXPORT_RECEIPTS, export, Permission::ReadUsage)
         .query::<String>("cursor", "The `next` of a page or a receipt's `id`; absent for the oldest receipt.")
         .query::<TenantName>("tenant", "Only the receipts of this tenant.")
         .page_limit(PAGE_LIMITS)

@@ -59,7 +59,8 @@ pub(super) struct Reporter<'a> {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let route = table.add(routes::GET_USAGE, usage, Permission::ReadUsage)
+    let route = table
+        .add(routes::GET_USAGE, usage, Permission::ReadUsage)
         .query::<String>(
             "by",
             "Dimensions to group by, separated by commas. Without any, there is one total.",

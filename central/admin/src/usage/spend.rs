@@ -46,7 +46,8 @@ struct SpendView {
 type PeriodRows = (Vec<ReportRow>, Vec<ReportRow>);
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let route = table.add(routes::GET_SPEND, spend, Permission::ReadUsage)
+    let route = table
+        .add(routes::GET_SPEND, spend, Permission::ReadUsage)
         .query::<String>("by", "The dimension of the rows, which is not a period; `model` by default.")
         .query::<String>("step", "`hour`, `day`, `week` or `month`; by default it depends on the period.")
         .query::<String>(

@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use central_api::{routes, MigrationState, UsageStoreKind, UsageStoreResponse};
+use central_api::{MigrationState, UsageStoreKind, UsageStoreResponse, routes};
 use central_core::access::Permission;
 use central_core::usage_store::{StorePhase, UsageStoreCommand};
 use http::StatusCode;
@@ -14,10 +14,8 @@ use crate::{ActorExtension, ApiResult, Json, SharedState};
 
 pub(super) fn routes(table: &mut RouteTable) {
     table.add(routes::GET_USAGE_STORE, status, Permission::ReadMesh);
-    table.add(routes::MIGRATE_USAGE_STORE, migrate, Permission::Administer)
-        .status(StatusCode::CONFLICT);
-    table.add(routes::CANCEL_USAGE_MIGRATION, cancel, Permission::Administer)
-        .status(StatusCode::CONFLICT);
+    table.add(routes::MIGRATE_USAGE_STORE, migrate, Permission::Administer).status(StatusCode::CONFLICT);
+    table.add(routes::CANCEL_USAGE_MIGRATION, cancel, Permission::Administer).status(StatusCode::CONFLICT);
 }
 
 async fn status(State(admin): SharedState) -> ApiResult<UsageStoreResponse> {

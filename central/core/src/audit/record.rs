@@ -43,7 +43,7 @@ impl Serialize for AuditActor {
         fields.serialize_field("roles", &self.roles)?;
         fields.serialize_field("address", &self.address)?;
         if has_last {
-            fields.serialize_field("display_name", &self.display_name)?;
+            fields.serialize_field("display_name", &Since::<3>::field(&self.display_name))?;
         }
         fields.end()
     }
@@ -348,4 +348,20 @@ pub(super) fn clip(text: &str) -> String {
         clipped.push(if character.is_control() { ' ' } else { character });
     }
     clipped
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::codec;
+
+    use super::*;
+
+    #[test]
+    fn an_actor_is_read_as_it_was_written_with_and_without_a_readable_name() {
+        for (display_name, level) in [(None, 1), (Some("Ana".to_owned()), 3)] {
+            let written = (AuditActor { display_name, ..AuditActor::default() }, "next".to_owned());
+            assert_eq!(codec::required_level(&written), Ok(level));
+            assert_eq!(codec::decode(&codec::encode(&written).unwrap()), Ok(written));
+        }
+    }
 }

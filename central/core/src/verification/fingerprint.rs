@@ -1,5 +1,6 @@
 //! Digests of a model's settings, which decide whether a verification result still applies.
 
+use base::Since;
 use serde::{Deserialize, Serialize};
 use wire::catalog::policy::verification::VerificationPolicy;
 use wire::catalog::{Catalog, Model, Replica};
@@ -33,10 +34,12 @@ impl ModelFingerprint {
             &model.policy.verification;
         let settings = (
             (&model.price, model.context, model.output_cap, &model.tokenizer, model.audio, model.limits),
-            (&model.schema, &model.profile, replicas, version),
+            (&model.schema, Since::<2>::field(&model.profile), replicas, version),
             (max_cost, skip, sample_model, sample_request),
             provider.map(|provider| {
-                (&provider.keys, &provider.default_prices, &provider.profile, &provider.network)
+                let prices = Since::<2>::field(&provider.default_prices);
+                let profile = Since::<2>::field(&provider.profile);
+                (&provider.keys, prices, profile, Since::<2>::field(&provider.network))
             }),
         );
         Self { identity: digest(&identity), settings: digest(&settings) }

@@ -27,14 +27,14 @@ fn with_authority(revoked: &str) -> String {
 }
 
 #[test]
-fn the_fields_need_level_2_and_are_exported_as_they_were() {
+fn the_fields_are_exported_as_they_were() {
     let catalog = applied(&Catalog::default(), &with_authority("'0A:1B', 1000"));
     let exported = yaml::export(&catalog);
     assert_eq!(applied(&catalog, &exported.to_string()), catalog);
     assert_eq!(exported["apps"][0]["allowed_ips"][0], "10.1.0.0/16");
     assert_eq!(exported["tenants"][0]["client_certificates"]["revoked"], serde_json::json!(["1000", "a1b"]));
     assert_eq!(exported["keys"][0]["certificate"], "spiffe://acme/billing");
-    assert_eq!(required_level(catalog.models.get("tuned").unwrap()), Ok(2));
+    assert_eq!(required_level(catalog.models.get("tuned").unwrap()), Ok(3));
     assert_eq!(required_level(catalog.keys.get("billing").unwrap()), Ok(2));
 }
 

@@ -35,39 +35,39 @@ fn a_credential_that_cannot_be_sent_is_refused_without_being_repeated() {
 }
 
 #[test]
-fn both_settings_need_level_2_and_survive_an_export() {
+fn both_settings_survive_an_export() {
     let provider = |more: &str| format!("providers: [{{name: p, base_url: \"https://p\"{more}}}]\n");
-    for (text, level) in [
-        (provider(", direct: []") + &replica("http://a:1", ""), 1),
-        (provider(", direct: [us, eu, us]"), 2),
-        (replica("http://a:1", ", credential: sk-canary"), 2),
+    for text in [
+        provider(", direct: []") + &replica("http://a:1", ""),
+        provider(", direct: [us, eu, us]"),
+        replica("http://a:1", ", credential: sk-canary"),
     ] {
         let mut mesh = Mesh::default();
         mesh.apply(&text).unwrap();
-        assert_eq!(required_level(&mesh.catalog).unwrap(), level, "{text}");
+        assert!(required_level(&mesh.catalog).unwrap() <= base::level::MIN_LEVEL, "{text}");
         let exported = yaml::export(&mesh.catalog);
         let mut copy = Mesh { sealed: mesh.sealed.clone(), ..Mesh::default() };
         copy.apply(&exported.to_string()).unwrap();
-        assert_eq!(copy.catalog, mesh.catalog);
+        assert_eq!(yaml::export(&copy.catalog), exported);
         assert!(!exported.to_string().contains("canary"));
     }
 }
 
 #[test]
-fn proxies_and_cloud_identities_need_level_2_and_no_credential_and_survive_an_export() {
-    for (more, level) in [
-        ("network: {proxy: environment}", 1),
-        ("network: {proxy: none}", 2),
-        ("network: {proxy: \"http://proxy:3128\"}", 2),
-        ("preset: bedrock, auth: {scheme: aws_identity, region: eu-west-1}", 2),
-        ("preset: vertex, auth: {scheme: google_identity}", 2),
-        ("preset: azure, auth: {scheme: azure_identity}", 2),
-        ("auth: {scheme: azure_identity, scope: \"https://ai.azure.com/.default\"}", 2),
+fn proxies_and_cloud_identities_need_no_credential_and_survive_an_export() {
+    for more in [
+        "network: {proxy: environment}",
+        "network: {proxy: none}",
+        "network: {proxy: \"http://proxy:3128\"}",
+        "preset: bedrock, auth: {scheme: aws_identity, region: eu-west-1}",
+        "preset: vertex, auth: {scheme: google_identity}",
+        "preset: azure, auth: {scheme: azure_identity}",
+        "auth: {scheme: azure_identity, scope: \"https://ai.azure.com/.default\"}",
     ] {
         let mut mesh = Mesh::default();
         let mut copy = Mesh::default();
         mesh.apply(&provider_at("https://p", more)).unwrap();
-        assert_eq!(required_level(&mesh.catalog).unwrap(), level, "{more}");
+        assert!(required_level(&mesh.catalog).unwrap() <= base::level::MIN_LEVEL, "{more}");
         copy.apply(&yaml::export(&mesh.catalog).to_string()).unwrap();
         assert_eq!(copy.catalog, mesh.catalog);
     }

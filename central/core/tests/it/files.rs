@@ -40,7 +40,11 @@ pub(super) fn faults(current: &Catalog, text: &str) -> Vec<String> {
 /// The planning context after the valid file was applied.
 fn sealed() -> PlanContext {
     let of = |key: &str| CredentialId::of_provider("vendor".parse().unwrap(), key.parse().unwrap());
-    PlanContext { sealed: BTreeSet::from(["team-a", "team-b"].map(of)), ..PlanContext::default() }
+    PlanContext {
+        sealed: BTreeSet::from(["team-a", "team-b"].map(of)),
+        level: wire::LEVEL,
+        ..PlanContext::default()
+    }
 }
 
 pub(super) fn resolved(current: &Catalog, text: &str, prune: bool) -> ResolvedChange {
@@ -53,6 +57,13 @@ pub(super) fn applied(current: &Catalog, text: &str) -> Catalog {
     let mut next = current.clone();
     resolved.changes.into_iter().for_each(|change| next.apply(change));
     next
+}
+
+/// Checks that an export changes nothing in its own mesh, and gives an empty mesh the same settings.
+pub(super) fn assert_survives_export(catalog: &Catalog) {
+    let exported = yaml::export(catalog);
+    assert_eq!(&applied(catalog, &exported.to_string()), catalog);
+    assert_eq!(yaml::export(&applied(&Catalog::default(), &exported.to_string())), exported);
 }
 
 #[test]
@@ -258,9 +269,8 @@ fn a_plan_remarks_on_what_no_call_reaches_and_what_no_budget_pays() {
     let plan = resolve(&catalog, read(&catalog, &[source(text)]).unwrap(), false, &known).plan.to_string();
     for remark in [
         "! replica a: region moon has no edge, so that no call reaches it",
-        "! no `price`, so that every call is refused under budgets acme-month, acme-soft, b",
         "! neither `output_cap` nor `context`, so that, unless its servers list a context, calls without max_tokens are refused under budgets",
-        ": no `price`, so that every call is refused (unbounded_cost)",
+        "calls without max_tokens are refused (unbounded_cost)",
     ] {
         assert!(plan.contains(remark), "{remark} is not in\n{plan}");
     }
@@ -621,7 +631,7 @@ models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120
   speed: {first_token_ms: 1, prefill_tokens_per_s: 2, decode_tokens_per_s: 3, slots: 4}, placement: {weights_gb: 5, regions: [eu]}}}]";
     let none = Catalog::default();
     let catalog = applied(&none, text);
-    assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
+    assert_survives_export(&catalog);
     for (right, wrong, told) in [
         ("[eu, ch]", "[]", "allows no region"),
         ("[unknown]", "[DE]", "named twice"),
@@ -641,7 +651,7 @@ fn a_replica_from_dns_needs_a_host_name_and_room_for_its_addresses() {
     let none = Catalog::default();
     let catalog = applied(&none, text);
     assert_eq!(catalog.models.get("m").unwrap().serving.on_demand, Some(true));
-    assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
+    assert_survives_export(&catalog);
     for (right, wrong, told) in [
         ("svc", "192.0.2.1", "needs a DNS name"),
         ("svc", "_http._tcp.svc", "discover: srv"),

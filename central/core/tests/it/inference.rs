@@ -42,10 +42,10 @@ fn problems(text: &str) -> String {
 }
 
 #[test]
-fn the_settings_are_read_and_exported_and_need_level_2() {
+fn the_settings_are_read_and_exported() {
     assert_eq!(problems(TEXT), "[]");
     let catalog = applied(&Catalog::default(), TEXT);
-    assert_eq!(applied(&Catalog::default(), &yaml::export(&catalog).to_string()), catalog);
+    crate::files::assert_survives_export(&catalog);
     let asr = &catalog.models["asr"];
     let embeddings = &catalog.models["e"];
     assert_eq!(asr.policy.inference.max_audio_ms, Some(600_000));
@@ -53,7 +53,7 @@ fn the_settings_are_read_and_exported_and_need_level_2() {
         embeddings.policy.inference.batching,
         Some(Batching { max_requests: 32, max_inputs: 32, max_wait_ms: 5 })
     );
-    assert_eq!([required_level(asr), required_level(embeddings)], [Ok(2), Ok(2)]);
+    assert_eq!([required_level(asr), required_level(embeddings)], [Ok(3), Ok(3)]);
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl Mesh {
         let current = self.state.catalog();
         let hash = |secret: &[u8]| KeyHash([*secret.first().unwrap(); 32]);
         let parsed = yaml::read(&[source], current, &self.state.revoked(), &hash).unwrap();
-        resolve(current, parsed, prune, &PlanContext::default())
+        resolve(current, parsed, prune, &PlanContext { level: wire::LEVEL, ..PlanContext::default() })
     }
 
     fn faults(&self, text: &str, prune: bool) -> String {

@@ -17,7 +17,7 @@ models:
     replicas: [{name: a, region: eu, url: 'http://a', weight: 3, standby: true, tags: {gpu: h100}, streams: 6, tokens_per_day: 7}]";
 
 #[test]
-fn the_settings_are_read_and_exported_and_need_level_2() {
+fn the_settings_are_read_and_exported() {
     let catalog = applied(&Catalog::default(), TEXT);
     assert_eq!(applied(&catalog, &yaml::export(&catalog).to_string()), catalog);
     let model = &catalog.models["m"];
@@ -31,7 +31,7 @@ fn the_settings_are_read_and_exported_and_need_level_2() {
     );
     assert_eq!((queue.depth, queue.tenant_depth, queue.timeout_ms), (Some(5), Some(2), Some(700)));
     assert_eq!((replica.tags["gpu"].as_str(), model.serving.balance.as_str()), ("h100", "round_robin"));
-    assert_eq!([required_level(&catalog.models["plain"]), required_level(model)], [Ok(1), Ok(2)]);
+    assert_eq!(required_level(model), Ok(3));
 }
 
 #[test]

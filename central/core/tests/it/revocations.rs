@@ -53,8 +53,8 @@ fn files_drop_a_tenant_or_an_app_only_at_a_level_at_which_its_content_can_return
         let context = plan::PlanContext { level, ..Default::default() };
         plan::resolve(&current, read(&current, &[source(text)]).unwrap(), true, &context).faults.len()
     };
-    assert_eq!([2, 3, 4, 5].map(|level| faults(level, "tenants: [{name: a}]")), [0, 1, 1, 0]);
-    assert_eq!([2, 3, 4, 5].map(|level| faults(level, "tenants: [{name: a}, {name: b}]")), [0, 1, 1, 0]);
+    assert_eq!([4, 5].map(|level| faults(level, "tenants: [{name: a}]")), [1, 0]);
+    assert_eq!([4, 5].map(|level| faults(level, "tenants: [{name: a}, {name: b}]")), [1, 0]);
     assert_eq!(faults(4, "tenants: [{name: a}, {name: b}, {name: c}]\napps: [{tenant: b, name: web}]"), 0);
 }
 

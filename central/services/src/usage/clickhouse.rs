@@ -116,7 +116,11 @@ impl ExportSink for ClickHouseSink {
 }
 
 /// Skips the receipts that the store has pruned, and logs that.
-async fn skip_pruned(exporter: &Exporter, shipment: Shipment, batch: &ExportBatch) -> Result<(), ExportError> {
+async fn skip_pruned(
+    exporter: &Exporter,
+    shipment: Shipment,
+    batch: &ExportBatch,
+) -> Result<(), ExportError> {
     let next = batch.pruned_upto.max(shipment.upto);
     commit_position(exporter, Shipment { after: next, upto: next }).await?;
     if shipment == Shipment::default() {

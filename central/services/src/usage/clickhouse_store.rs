@@ -29,8 +29,8 @@ use egress::UpstreamTls;
 use runtime::{AbortOnDrop, Host, Lock};
 use tokio::sync::Semaphore;
 
-use super::clickhouse::migrations::Schema;
 use super::clickhouse::ClickHouseServer;
+use super::clickhouse::migrations::Schema;
 use super::export::ExportStatus;
 use super::{ClickHouseConfig, UsageError, UsageService};
 use row_binary::RowReader;

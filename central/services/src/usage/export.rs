@@ -136,7 +136,11 @@ impl Exporter {
                     tracing::info!("{} export recovered", S::NAME);
                 }
                 self.status.send_modify(|status| status.failing = None);
-                if matches!(step, ExportStep::Exported { full: true }) { Duration::ZERO } else { S::BATCH_DELAY }
+                if matches!(step, ExportStep::Exported { full: true }) {
+                    Duration::ZERO
+                } else {
+                    S::BATCH_DELAY
+                }
             }
             Err(ExportError::Overtaken) => LEADER_CHECK_INTERVAL,
             Err(why) => {

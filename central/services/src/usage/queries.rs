@@ -15,8 +15,8 @@ use usage_store::{
 };
 use wire::ledger::Receipt;
 
-use super::export::ExportStatus;
 use super::clickhouse_store::{ClickHouseStore, ReadScope, Tables};
+use super::export::ExportStatus;
 use super::{ClickHouseConfig, ReportedModels, UsageError, UsageService};
 
 /// A search of a range up to this length, such as the refresh of a live view, waits for no other.

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use base::RegionName;
 use bytes::Bytes;
-use central_api::{routes, 
-    AttentionItem, AttentionKind, AttentionSeverity, CatalogResponse, ClocksResponse, StatusResponse,
+use central_api::{
+    AttentionItem, AttentionKind, AttentionSeverity, CatalogResponse, ClocksResponse, StatusResponse, routes,
 };
 use commands::admin::problems;
 use commands::client::AdminClient;

@@ -1,9 +1,6 @@
 //! `portolan auth tokens`: the tokens with which automation calls the admin API. `portolan auth transfer` changes their owner.
 
-use central_api::{routes, 
-    AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken, CredentialTransfer,
-    TransferredCredentials,
-};
+use central_api::{CreateAdminTokenRequest, CredentialTransfer, routes};
 
 use super::whoami::roles;
 use super::{print_json, with_admin};
@@ -12,7 +9,6 @@ use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::failure::CliResult;
 use crate::out::{self, Table, utc};
-
 
 pub fn run(command: &AdminTokensCommand) -> CliResult {
     match command {
@@ -28,8 +24,7 @@ pub fn run(command: &AdminTokensCommand) -> CliResult {
                     &format!("Permanently revoke token {name} in the mesh at {}?", admin.address()),
                     ask.yes,
                 )?;
-                let row =
-                    admin.call(routes::REVOKE_ADMIN_TOKEN.at(&name)).await?;
+                let row = admin.call(routes::REVOKE_ADMIN_TOKEN.at(&name)).await?;
                 if report.json {
                     return print_json(&row);
                 }
@@ -82,7 +77,9 @@ async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
     let mut page = admin.call(routes::LIST_ADMIN_TOKENS).await?;
     let mut tokens = std::mem::take(&mut page.items);
     while let Some(cursor) = page.next.take() {
-        page = admin.call(routes::LIST_ADMIN_TOKENS.query(format!("cursor={}", signing::percent_encode(&cursor)))).await?;
+        page = admin
+            .call(routes::LIST_ADMIN_TOKENS.query(format!("cursor={}", signing::percent_encode(&cursor))))
+            .await?;
         tokens.append(&mut page.items);
     }
     if as_json {

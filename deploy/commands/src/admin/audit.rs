@@ -5,8 +5,8 @@ mod verify;
 use std::io;
 use std::path::Path;
 
-use central_api::{AuditPage, routes};
-use central_core::audit::{AuditCheckpoint, AuditRecord};
+use central_api::routes;
+use central_core::audit::AuditRecord;
 use runtime::{DiskFile, Host, OpenMode};
 use serde::Serialize;
 use serde_json::json;

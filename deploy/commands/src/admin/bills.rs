@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::Name;
-use central_api::{routes, CatalogResponse, UsageReport};
+use central_api::{CatalogResponse, UsageReport, routes};
 use serde_json::{Value, json};
 use settings::{decimal, list_faults};
 use usage_store::Dimension;

@@ -1,7 +1,7 @@
 //! `portolan budgets`: balances and manual corrections.
 
 use base::{Amount, Name, Unit, WindowId};
-use central_api::{routes, BudgetAccount, BudgetsResponse, CorrectionRequest, DecisionResponse};
+use central_api::{BudgetAccount, CorrectionRequest, routes};
 use settings::decimal;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -1,7 +1,7 @@
 //! `portolan cache`: shows and purges the edges' response caches.
 
 use base::Unit;
-use central_api::{routes, CacheResponse, PurgeCacheRequest};
+use central_api::{CacheResponse, PurgeCacheRequest, routes};
 
 use super::edit::print_change;
 use super::requests::warn_of_gaps;

@@ -1,6 +1,6 @@
 //! `portolan requests capture`: starts, stops and reads captures of a tenant's raw upstream exchanges.
 
-use central_api::{routes, CaptureResponse, CaptureRow, CapturesResponse, StartCaptureRequest};
+use central_api::{CaptureResponse, CaptureRow, StartCaptureRequest, routes};
 use wire::capture::{CapturedExchange, CapturedMessage, ExchangeSummary};
 
 use super::requests::{text, warn_of_gaps};
@@ -10,7 +10,6 @@ use crate::args::requests::{CaptureCommand, StartCaptureArgs};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::{self, Table, utc};
-
 
 pub fn run(command: &CaptureCommand) -> CliResult {
     match command {

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use base::{Epoch, Name, RegionName};
-use central_api::{routes, 
-    ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, LevelRequest, PlanResponse, RollbackRequest,
+use central_api::{
+    ApplyRequest, ChangeResponse, LevelRequest, PlanResponse, RenameRequest, RollbackRequest, routes,
 };
 use central_core::yaml::{ResolvedSecrets, SourceFile};
 use serde_json::{Value, json};
@@ -167,7 +167,7 @@ pub async fn rollback(admin: &AdminClient, options: &args::rollback::RollbackArg
 
 /// Renames a region in the configuration and in reports. Repeating it changes nothing.
 pub async fn rename_region(admin: &AdminClient, from: &RegionName, to: &RegionName) -> CliResult {
-    admin.send(routes::RENAME_REGION.at(&from), &json!({ "to": to })).await.map(|_changed: ChangeResponse| ())
+    admin.send(routes::RENAME_REGION.at(&from), &RenameRequest { to: to.clone() }).await.map(drop)
 }
 
 /// Revokes a key. Central retries if a concurrent change intervenes.

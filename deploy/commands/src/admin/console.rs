@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use central_api::{routes, ConsoleLink, ConsoleLinkRequest};
+use central_api::{ConsoleLink, ConsoleLinkRequest, routes};
 use settings::HostPort;
 
 use super::{print_json, with_admin};

@@ -1,6 +1,6 @@
 //! `portolan requests content`: reads and deletes a tenant's content log. `portolan tenants erase`.
 
-use central_api::{routes, ChangeResponse, ContentLogResponse, DeletedContentLog};
+use central_api::routes;
 use settings::escape_controls;
 use wire::edge_query::ContentEntry;
 

@@ -1,9 +1,8 @@
 //! Manual ledger decisions: `portolan budgets leases lost`, and `portolan budgets ledger crashes`, `refund` and `decisions`.
 
 use base::{Incarnation, Name, Unit};
-use central_api::{routes, 
-    CrashRefundRequest, CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse,
-    LostEdgeRequest,
+use central_api::{
+    CrashRefundRequest, DecisionAction, DecisionResponse, DecisionRow, LostEdgeRequest, routes,
 };
 
 use super::status::{amount, window};
@@ -53,7 +52,10 @@ pub(crate) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
 
 pub(crate) async fn refund(admin: &AdminClient, request: &RefundCrashArgs) -> CliResult {
     let refund = CrashRefundRequest { reason: request.reason.clone(), id: request.id.clone() };
-    print_decision(&admin.send(routes::REFUND_CRASH.at(&request.edge).at(&request.life), &refund).await?, request.report.json)
+    print_decision(
+        &admin.send(routes::REFUND_CRASH.at(&request.edge).at(&request.life), &refund).await?,
+        request.report.json,
+    )
 }
 
 pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central_api::{routes, DnsResponse, EditRequest};
+use central_api::{DnsResponse, EditRequest, routes};
 use runtime::Host;
 use serde_json::{Value, json};
 use wire::catalog::ObjectKind;

@@ -1,7 +1,7 @@
 //! `portolan config delete` and `portolan config edit`, and what all configuration changes share: confirmation and output.
 
 use base::Epoch;
-use central_api::{routes, ApplyRequest, ChangeResponse, EditRequest, PlanResponse};
+use central_api::{ApplyRequest, ChangeResponse, EditRequest, PlanResponse, routes};
 use central_core::plan::PlanAction;
 
 use super::{print_json, with_admin};

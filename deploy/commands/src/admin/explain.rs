@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use base::{Name, RequestId, Unit};
-use central_api::{routes, 
-    ContentLogResponse, FailureResponse, ReceiptRow, ReceiptsResponse, RefusalResponse, RequestResponse,
+use central_api::{
+    ContentLogResponse, FailureResponse, ReceiptRow, RefusalResponse, RequestResponse, routes,
 };
 use runtime::Host;
 use serde::Serialize;
@@ -96,7 +96,10 @@ impl Explanation {
         let hint = format!(
             "an admin can read the content of requests that follow `portolan tenants edit {tenant} --log-content {regions}`"
         );
-        let page = admin.call(routes::READ_CONTENT_LOG.at(&tenant).query(format!("request={}", self.request))).await.map_err(|failure| failure.hint(&hint))?;
+        let page = admin
+            .call(routes::READ_CONTENT_LOG.at(&tenant).query(format!("request={}", self.request)))
+            .await
+            .map_err(|failure| failure.hint(&hint))?;
         requests::warn_of_gaps(&page.unresponsive, &page.withheld);
         if self.content.insert(page).entries.is_empty() { Err(missing().hint(hint)) } else { Ok(()) }
     }

@@ -1,7 +1,7 @@
 //! `portolan guardrails`: tests a guardrail, and counts the results of each since the edges started.
 
-use central_api::{GuardrailsResponse, routes};
-use serde_json::{Value, json};
+use central_api::{GuardrailTestRequest, routes};
+use serde_json::Value;
 
 use super::objects::cell;
 use super::requests::warn_of_gaps;
@@ -16,7 +16,8 @@ use crate::out::{self, Table};
 pub fn run_test(TestArgs { name, text, report }: &TestArgs) -> CliResult {
     let text = if text == "-" { files::read_stdin()? } else { text.clone() };
     with_admin(&report.reach, |admin| async move {
-        let result = test(&admin, &json!({"name": name, "text": text})).await?;
+        let result =
+            test(&admin, &GuardrailTestRequest { name: Some(name.clone()), guardrail: None, text }).await?;
         if report.json {
             return print_json(&result);
         }
@@ -25,8 +26,8 @@ pub fn run_test(TestArgs { name, text, report }: &TestArgs) -> CliResult {
     })
 }
 
-pub async fn test(admin: &AdminClient, request: &Value) -> Result<Value, CliError> {
-    admin.send(routes::TEST_GUARDRAIL, request).await
+pub async fn test(admin: &AdminClient, request: &GuardrailTestRequest) -> Result<Value, CliError> {
+    admin.send(routes::TEST_GUARDRAIL.returning(), request).await
 }
 
 /// The verdict, the rules that matched, and the text that a model would get.

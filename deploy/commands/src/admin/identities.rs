@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use base::{Name, RegionName, Role, WallMs};
-use central_api::{routes, 
-    CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
-};
+use central_api::{CreatedToken, IssuerRequest, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow, routes};
 use mesh::join::JoinToken;
 
 use super::{print_json, with_admin};
@@ -89,12 +87,10 @@ pub fn tokens(command: &TokensCommand) -> CliResult {
         TokensCommand::List(report) => with_admin(&report.reach, |admin| async move {
             show_tokens(&admin.call(routes::LIST_JOIN_TOKENS).await?, report.json)
         }),
-        TokensCommand::Revoke { id, report } => {
-            with_admin(&report.reach, |admin| async move {
-                let row = admin.call(routes::REVOKE_JOIN_TOKEN.at(&token_id(id)?)).await?;
-                if report.json { print_json(&row) } else { show_tokens(&[row], false) }
-            })
-        }
+        TokensCommand::Revoke { id, report } => with_admin(&report.reach, |admin| async move {
+            let row = admin.call(routes::REVOKE_JOIN_TOKEN.at(&token_id(id)?)).await?;
+            if report.json { print_json(&row) } else { show_tokens(&[row], false) }
+        }),
     }
 }
 
@@ -170,9 +166,8 @@ pub fn nodes(command: &NodesCommand) -> CliResult {
                 *yes,
             )?;
             with_admin(&report.reach, |admin| async move {
-                let row = admin
-                    .send(routes::REVOKE_NODE.at(&name), &RevokeNodeRequest { role: *role })
-                    .await?;
+                let row =
+                    admin.send(routes::REVOKE_NODE.at(&name), &RevokeNodeRequest { role: *role }).await?;
                 if !row.ended.is_empty() {
                     out::stderr_line(format_args!("These end with it: {}.", row.ended.join(", ")));
                 }

@@ -1,12 +1,12 @@
 //! `portolan keys`: creates, lists, pauses, rotates and revokes API keys.
 
 use base::{Name, WallMs};
-use central_api::{routes, 
-    ApiKeyRow, ChangeResponse, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyMcpAccess, KeyPage,
-    RotateKeyRequest,
+use central_api::{
+    ApiKeyRow, CreateKeyRequest, EditRequest, IssuedKey, KeyBudget, KeyLimits, KeyMcpAccess,
+    RotateKeyRequest, routes,
 };
 use runtime::Host;
-use serde_json::{Value, json};
+use serde_json::Value;
 use wire::catalog::ObjectKind;
 
 use super::objects::{self, await_edges, resolve_name};
@@ -28,7 +28,11 @@ pub fn run(command: &Keys) -> CliResult {
     match command {
         Keys::Create(options) => with_admin(&options.report.reach, |admin| async move {
             let request = create_request(options, owned_request(&admin, options).await?);
-            print_issued(&admin.send(routes::MINT_KEY, &request).await?, options.issue.id.is_some(), options.report.json)
+            print_issued(
+                &admin.send(routes::MINT_KEY, &request).await?,
+                options.issue.id.is_some(),
+                options.report.json,
+            )
         }),
         Keys::Pause(options) => set_paused(options, true),
         Keys::Resume(options) => set_paused(options, false),
@@ -97,7 +101,12 @@ fn implied(candidates: &[Value], usual: &[&str]) -> Option<String> {
 fn set_paused(NamedKeyArgs { name, report }: &NamedKeyArgs, is_paused: bool) -> CliResult {
     with_admin(&report.reach, |admin| async move {
         let name = resolve_name(&admin, ObjectKind::Key, name).await?;
-        let request = json!({"kind": "key", "names": [name], "fields": [format!("paused={is_paused}")]});
+        let request = EditRequest {
+            kind: "key".to_owned(),
+            names: vec![name.clone()],
+            fields: vec![format!("paused={is_paused}")],
+            ..EditRequest::default()
+        };
         let done = admin.send(routes::SET_FIELDS, &request).await?;
         await_edges(&admin).await;
         if report.json {

@@ -1,7 +1,7 @@
 //! `portolan budgets leases`: the credit that each edge holds from each budget.
 
 use base::Amount;
-use central_api::{routes, LeaseRow, LeasesResponse};
+use central_api::{LeaseRow, routes};
 
 use super::status::{amount, window};
 use crate::args;

@@ -2,7 +2,7 @@
 //! for.
 
 use base::{Amount, Unit};
-use central_api::{routes, ClocksResponse, LedgerResponse, LedgerRow};
+use central_api::{LedgerResponse, LedgerRow, routes};
 use serde_json::{Value, json};
 
 use super::status::{amount, window};

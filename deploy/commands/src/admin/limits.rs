@@ -1,6 +1,6 @@
 //! `portolan nodes limits`: shows or sets how limits without a scope are counted.
 
-use central_api::{routes, LimitDefault, LimitsRequest, LimitsResponse};
+use central_api::{LimitDefault, LimitsRequest, routes};
 
 use super::with_admin;
 use crate::args::ReportArgs;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central_api::{routes, ChangeResponse, MeResponse, SignInIssuer, SignInResponse, SignedOut};
+use central_api::{MeResponse, SignInIssuer, SignInResponse, routes};
 use runtime::Host;
 use serde_json::json;
 

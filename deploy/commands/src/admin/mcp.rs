@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::Unit;
-use central_api::{routes, 
-    ChangeResponse, McpServerRow, McpServersResponse, McpToolRow, McpToolState, ToolApprovalsRequest,
+use central_api::{
+    ChangeResponse, McpServerRow, McpServersResponse, McpToolRow, McpToolState, ToolApprovalsRequest, routes,
 };
 use mcp::{ServerName, ToolDigest};
 use serde_json::Value;
@@ -19,7 +19,6 @@ use crate::client::AdminClient;
 use crate::confirm::{confirm, will_ask};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::{self, Table};
-
 
 pub fn run(command: &McpCommand) -> CliResult {
     match command {

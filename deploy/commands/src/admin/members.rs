@@ -1,7 +1,7 @@
 //! `portolan nodes members`: lists and changes the membership of the central Raft cluster.
 
 use base::{Name, NodeId, RegionName};
-use central_api::{routes, AddMemberRequest, MembersResponse, TransferRequest};
+use central_api::{AddMemberRequest, MembersResponse, TransferRequest, routes};
 use settings::HostPort;
 
 use super::status::members_table;

@@ -9,7 +9,7 @@ pub mod write;
 
 use std::time::Duration;
 
-use central_api::{routes, ChangeResponse, ObjectsResponse, PropagationResponse};
+use central_api::{ChangeResponse, PropagationResponse, routes};
 use runtime::Host;
 use serde_json::Value;
 use wire::catalog::{ObjectId, ObjectKind};

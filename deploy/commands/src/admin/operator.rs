@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::{Name, Role, WallMs};
-use central_api::{routes, NewOperator, OperatorCertificate, OperatorRequest};
+use central_api::{NewOperator, OperatorCertificate, OperatorRequest, routes};
 use mesh::{CA_FILE, CERTIFICATE_FILE, CredentialsError, KEY_FILE, NodeCredentials, PeerCheck, pki};
 use runtime::Host;
 
@@ -25,7 +25,6 @@ const RENEWAL_DAYS: u32 = 90;
 const RENEWAL_PERIOD: Duration = crate::pki::days_to_duration(RENEWAL_DAYS / 2);
 /// The longest that such a renewal delays a command.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
-
 
 const CREATE_HINT: &str = "create credentials with `portolan nodes pki issue --role operator`";
 
@@ -55,7 +54,8 @@ pub fn issue(name: &Name, dir: &Path, days: u32, report: &ReportArgs) -> CliResu
         let key = pki::generate_key(&Host::real()).map_err(CliError::local)?;
         let public_key = pki::public_key(&key).map_err(CliError::local)?;
         let operator = Some(NewOperator { name: name.clone(), public_key });
-        let signed = admin.send(routes::SIGN_OPERATOR_CERTIFICATE, &OperatorRequest { operator, days }).await?;
+        let signed =
+            admin.send(routes::SIGN_OPERATOR_CERTIFICATE, &OperatorRequest { operator, days }).await?;
         files::make_dir(dir)?;
         files::write(&dir.join(KEY_FILE), &key, ReadAccess::Owner)?;
         files::write(&dir.join(CA_FILE), &signed.authorities, ReadAccess::All)?;
@@ -134,7 +134,8 @@ async fn renew_in(
     dir: &Path,
     days: u32,
 ) -> Result<OperatorCertificate, CliError> {
-    let signed = admin.send(routes::SIGN_OPERATOR_CERTIFICATE, &OperatorRequest { operator: None, days }).await?;
+    let signed =
+        admin.send(routes::SIGN_OPERATOR_CERTIFICATE, &OperatorRequest { operator: None, days }).await?;
     let current = NodeCredentials::load(host, dir).await.map_err(CliError::local)?.expires();
     if current > signed.expires {
         let message =

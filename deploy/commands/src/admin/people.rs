@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use base::{ModelName, Name, TenantName};
-use central_api::{routes, 
-    BudgetAccount, ChangeResponse, KeyBudget, MeResponse, OwnKeys, PeoplePage, PersonRequest, PersonalKey,
-    PersonalKeysRequest,
+use central_api::{
+    BudgetAccount, ChangeResponse, KeyBudget, MeResponse, PeoplePage, PersonRequest, PersonalKey,
+    PersonalKeysRequest, routes,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::objects::await_edges;
 use super::status::amount;
@@ -34,7 +34,11 @@ pub fn run(command: &People) -> CliResult {
             )
         }
         People::Enable(options) => change(&options.team, routes::SET_PERSONAL_KEYS, &terms(options)),
-        People::Disable(team) => change(team, routes::SET_PERSONAL_KEYS, &PersonalKeysRequest { paused: Some(true), ..Default::default() }),
+        People::Disable(team) => change(
+            team,
+            routes::SET_PERSONAL_KEYS,
+            &PersonalKeysRequest { paused: Some(true), ..Default::default() },
+        ),
         People::List(team) => with_admin(&team.report.reach, |admin| async move { list(&admin, team).await }),
         People::Budget { who, limit } => change_person(who, Some(limit.clone()), None),
         People::Remove { who, confirm: ask } => {
@@ -72,7 +76,11 @@ fn change_person(who: &PersonArgs, budget: Option<String>, removed: Option<bool>
     change(&who.team, routes::SET_PERSON, &PersonRequest { person: who.person.clone(), budget, removed })
 }
 
-fn change<Q: serde::Serialize + Sync>(team: &TeamArgs, route: routes::Route<Q, ChangeResponse>, request: &Q) -> CliResult {
+fn change<Q: serde::Serialize + Sync>(
+    team: &TeamArgs,
+    route: routes::Route<Q, ChangeResponse>,
+    request: &Q,
+) -> CliResult {
     with_admin(&team.report.reach, |admin| async move {
         let tenant = keys::chosen_tenant(&admin, team.tenant.as_deref()).await?;
         let done = admin.send(route.at(tenant), request).await?;

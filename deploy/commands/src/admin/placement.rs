@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::ModelName;
-use central_api::{routes, AutoPlacementRequest, PlacedModelRow, PlacementResponse, ProposalResponse};
+use central_api::{AutoPlacementRequest, PlacedModelRow, PlacementResponse, ProposalResponse, routes};
 use central_core::regions::RolloutMove;
 use runtime::Host;
 use wire::regions::{AllocationMode, POD_IN_PREPARATION};
@@ -73,7 +73,8 @@ pub fn run(command: regions::PlacementCommand) -> CliResult {
             })
         }
         regions::PlacementCommand::Auto { state, report } => with_admin(&report.reach, |admin| async move {
-            let now = admin.send(routes::SET_AUTO_PLACEMENT, &AutoPlacementRequest { on: state == "on" }).await?;
+            let now =
+                admin.send(routes::SET_AUTO_PLACEMENT, &AutoPlacementRequest { on: state == "on" }).await?;
             print_status(&now, status::MAX_ROWS, report.json)
         }),
     }

@@ -1,7 +1,7 @@
 //! Fetches and prints central's list of problems, for `status`, `doctor` and `regions list`.
 
 use base::{Name, WallMs};
-use central_api::{routes, AttentionItem, AttentionKind, AttentionSeverity, LiveSummary, ProblemsResponse};
+use central_api::{AttentionItem, AttentionKind, AttentionSeverity, ProblemsResponse, routes};
 
 use crate::client::AdminClient;
 use crate::failure::{CliError, ExitReason};

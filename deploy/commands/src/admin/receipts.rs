@@ -1,6 +1,6 @@
 //! `portolan usage receipts`: the billing records of individual calls.
 
-use central_api::{routes, ReceiptRow, ReceiptsResponse};
+use central_api::{ReceiptRow, ReceiptsResponse, routes};
 use usage_store::Dimension;
 
 use super::usage::{

@@ -5,9 +5,9 @@ mod add;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use central_api::{routes, 
+use central_api::{
     AttentionItem, AttentionKind, AttentionSeverity, LatchRow, RegionsResponse, SiteLatchRequest,
-    SiteOrderRequest, SiteReturnRequest, TrafficPlanResponse,
+    SiteOrderRequest, SiteReturnRequest, routes,
 };
 use serde::Serialize;
 use wire::regions::SiteName;
@@ -122,7 +122,11 @@ fn plan(report: &ReportArgs) -> CliResult {
     })
 }
 
-fn send_order<Q: Serialize + Sync>(route: routes::Route<Q, RegionsResponse>, body: &Q, report: &ReportArgs) -> CliResult {
+fn send_order<Q: Serialize + Sync>(
+    route: routes::Route<Q, RegionsResponse>,
+    body: &Q,
+    report: &ReportArgs,
+) -> CliResult {
     with_admin(&report.reach, |admin| async move {
         let regions = admin.send(route, body).await?;
         show(&regions, &[sites_table(&regions)], report.json)

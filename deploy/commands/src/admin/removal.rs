@@ -4,10 +4,7 @@
 use std::time::Duration;
 
 use base::Name;
-use central_api::{routes, 
-    NodeRow, PendingRemoval, RecoveryRequest, RecoveryResponse, RemovalRequest, RemovalResponse,
-    StatusResponse,
-};
+use central_api::{RecoveryRequest, RecoveryResponse, RemovalRequest, RemovalResponse, routes};
 use runtime::Host;
 
 use super::identities::{JoinTerms, join_line};
@@ -166,8 +163,12 @@ async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
     }
     if asks {
         confirm("Are the lost machines stopped for good, and should central continue without them?", false)?;
-        response =
-            admin.send(routes::RECOVER_MAJORITY, &RecoveryRequest { lost: response.lost, dry_run: false, ..request }).await?;
+        response = admin
+            .send(
+                routes::RECOVER_MAJORITY,
+                &RecoveryRequest { lost: response.lost, dry_run: false, ..request },
+            )
+            .await?;
     }
     if !options.dry_run {
         wait_for_reports(admin).await?;

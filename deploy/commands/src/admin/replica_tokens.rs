@@ -1,6 +1,6 @@
 //! `portolan models replica-tokens`: the tokens with which model servers register themselves.
 
-use central_api::{routes, CreatedReplicaToken, ReplicaTokenRequest, ReplicaTokenRow, RevokeReplicaTokenRequest};
+use central_api::{ReplicaTokenRequest, ReplicaTokenRow, RevokeReplicaTokenRequest, routes};
 
 use super::{print_json, with_admin};
 use crate::args::registration::{CreateReplicaTokenArgs, ReplicaTokensCommand};
@@ -8,7 +8,6 @@ use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::failure::CliResult;
 use crate::out::{self, Table, utc};
-
 
 pub fn run(command: &ReplicaTokensCommand) -> CliResult {
     match command {

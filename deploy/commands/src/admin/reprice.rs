@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Unit;
-use central_api::{routes, RepriceRequest, RepriceResponse};
+use central_api::{RepriceRequest, RepriceResponse, routes};
 
 use super::status::amount;
 use super::usage::signed_dollars;
@@ -30,8 +30,9 @@ pub fn run(options: &RepriceArgs) -> CliResult {
     with_admin(&options.report.reach, |admin| async move {
         let admin = admin.with_timeout(TIMEOUT);
         if !request.dry_run && will_ask(options.confirm.yes) {
-            let preview =
-                admin.send(routes::REPRICE_USAGE, &RepriceRequest { dry_run: true, ..request.clone() }).await?;
+            let preview = admin
+                .send(routes::REPRICE_USAGE, &RepriceRequest { dry_run: true, ..request.clone() })
+                .await?;
             if preview.requests > 0 {
                 describe(&preview).iter().for_each(out::stderr_line);
                 confirm("Correct the budgets and reports?", false)?;

@@ -1,7 +1,7 @@
 //! `portolan requests`: the request search, and one request's timeline.
 
 use base::Name;
-use central_api::{routes, RequestsResponse, WithheldRequests};
+use central_api::{RequestsResponse, WithheldRequests, routes};
 use settings::escape_controls;
 use telemetry::recent::{RequestRow, RequestTimeline};
 use telemetry::record::GuardrailRecord;

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use base::Name;
-use central_api::{routes, 
-    PromoteRolloutRequest, RolloutShareRequest, RolloutStatus, RolloutsResponse, StartRolloutRequest,
-};
+use central_api::{PromoteRolloutRequest, RolloutShareRequest, RolloutStatus, StartRolloutRequest, routes};
 use central_core::rollouts::RolloutPhase;
 use runtime::Host;
 use serde::Serialize;
@@ -26,7 +24,9 @@ pub fn run(command: RolloutCommand) -> CliResult {
         RolloutCommand::Status { name: Some(name), wait, report } => {
             with_admin(&report.reach, |admin| async move { status(&admin, &name, wait, report.json).await })
         }
-        RolloutCommand::Set { rollout, share } => change(&rollout, routes::SET_ROLLOUT_SHARE, &RolloutShareRequest { share }),
+        RolloutCommand::Set { rollout, share } => {
+            change(&rollout, routes::SET_ROLLOUT_SHARE, &RolloutShareRequest { share })
+        }
         RolloutCommand::Resume(rollout) => change(&rollout, routes::RESUME_ROLLOUT, &()),
         RolloutCommand::Promote { rollout, force } => {
             change(&rollout, routes::PROMOTE_ROLLOUT, &PromoteRolloutRequest { force })
@@ -55,9 +55,16 @@ fn start(options: StartRolloutArgs) -> CliResult {
     change(&options.rollout, routes::START_ROLLOUT, &request)
 }
 
-fn change<Q: Serialize + Sync>(rollout: &NamedRollout, route: routes::Route<Q, RolloutStatus>, body: &Q) -> CliResult {
+fn change<Q: Serialize + Sync>(
+    rollout: &NamedRollout,
+    route: routes::Route<Q, RolloutStatus>,
+    body: &Q,
+) -> CliResult {
     let NamedRollout { name, report } = rollout;
-    with_admin(&report.reach, |admin| async move { show(&admin.send(route.at(name), body).await?, report.json) })
+    with_admin(
+        &report.reach,
+        |admin| async move { show(&admin.send(route.at(name), body).await?, report.json) },
+    )
 }
 
 fn list(report: &ReportArgs) -> CliResult {

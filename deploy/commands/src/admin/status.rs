@@ -8,9 +8,8 @@ mod verification;
 use std::collections::BTreeMap;
 
 use base::{Name, Unit, WindowId};
-use central_api::{routes, 
-    AttentionItem, BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, RegionsResponse, SiteRow,
-    StatusResponse,
+use central_api::{
+    AttentionItem, BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, SiteRow, StatusResponse, routes,
 };
 use serde::Serialize;
 use wire::regions::SiteName;

@@ -2,7 +2,7 @@
 
 use base::disk::DiskOutlook;
 use base::{Name, WallMs};
-use central_api::{routes, AcceptGapsRequest, GapRow, GapState, StorageResponse};
+use central_api::{AcceptGapsRequest, GapRow, GapState, StorageResponse, routes};
 
 use super::{print_json, with_admin};
 use crate::args::storage::StorageCommand;

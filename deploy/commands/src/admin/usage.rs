@@ -1,7 +1,7 @@
 //! `portolan usage`: totals of calls, tokens and cost, optionally filtered and grouped.
 
 use base::{NanoUsd, Unit};
-use central_api::{routes, UnknownFilter, UsageGroup, UsageReport, UsageRow, csv_dollars};
+use central_api::{UnknownFilter, UsageGroup, UsageReport, UsageRow, csv_dollars, routes};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::status::amount;
@@ -131,11 +131,11 @@ pub(super) async fn fetch(
     if limit <= MAX_PAGE_LIMIT {
         query.put("limit", &limit.max(1).to_string());
     }
-    let mut report: UsageReport = admin.call(routes::GET_USAGE.query(&query)).await?;
+    let mut report: UsageReport = admin.call(routes::GET_USAGE.query(&query).returning()).await?;
     while let Some(cursor) = report.next.as_deref().filter(|_cursor| report.rows.len() < limit) {
         let mut page = query.clone();
         page.put("cursor", cursor);
-        let more: UsageReport = admin.call(routes::GET_USAGE.query(&page)).await?;
+        let more: UsageReport = admin.call(routes::GET_USAGE.query(&page).returning()).await?;
         report.rows.extend(more.rows);
         report.next = more.next;
     }
@@ -182,7 +182,7 @@ pub(crate) fn signed_dollars(nanos: i64) -> String {
 }
 
 async fn show_all_time(admin: &AdminClient, format: OutputFormat) -> CliResult {
-    let rows: Vec<UsageRow> = admin.call(routes::GET_USAGE).await?;
+    let rows: Vec<UsageRow> = admin.call(routes::GET_USAGE.returning()).await?;
     if format == OutputFormat::Json {
         return super::print_json(&rows);
     }

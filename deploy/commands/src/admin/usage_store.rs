@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central_api::{routes, MigrationState, UsageStoreResponse};
+use central_api::{MigrationState, UsageStoreResponse, routes};
 use runtime::Host;
 
 use super::{print_json, with_admin};
@@ -19,9 +19,9 @@ const MAX_IDLE_POLLS: u32 = 600;
 
 pub fn run(command: &MigrationCommand) -> CliResult {
     match command {
-        MigrationCommand::Status(report) => {
-            with_admin(&report.reach, |admin| async move { print(&admin.call(routes::GET_USAGE_STORE).await?, report.json) })
-        }
+        MigrationCommand::Status(report) => with_admin(&report.reach, |admin| async move {
+            print(&admin.call(routes::GET_USAGE_STORE).await?, report.json)
+        }),
         MigrationCommand::Migrate(report) => {
             with_admin(&report.reach, |admin| async move { print(&migrate(&admin).await?, report.json) })
         }

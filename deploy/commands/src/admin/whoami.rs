@@ -1,6 +1,6 @@
 //! `portolan auth status`: the identity and the roles that central sees.
 
-use central_api::{routes, HeldRole, MeResponse};
+use central_api::{HeldRole, MeResponse, routes};
 
 use crate::args::ReportArgs;
 use crate::failure::CliResult;

@@ -1,7 +1,7 @@
 //! Tests of the failover between central nodes, for buffered and for streamed responses.
 
-use central_api::routes;
 use base::Role;
+use central_api::routes;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use mesh::pki;
@@ -32,7 +32,9 @@ async fn a_request_and_a_download_go_to_the_next_node_if_one_is_unavailable() {
 #[tokio::test]
 async fn only_a_download_passes_a_node_that_lacks_its_route() {
     let (client, _nodes) = cluster(&[(404, ""), (200, "7")]).await;
-    assert!(client.call(routes::GET_STATUS.returning::<u8>()).await.unwrap_err().has_reason(ExitReason::Refused));
+    assert!(
+        client.call(routes::GET_STATUS.returning::<u8>()).await.unwrap_err().has_reason(ExitReason::Refused)
+    );
     assert_eq!(client.download(routes::DOWNLOAD_BACKUP).await.unwrap().node, client.nodes[1]);
 }
 

@@ -1,6 +1,6 @@
 //! The warning of `portolan config plan` about the objects that a reload of `portolan serve` would remove.
 
-use central_api::{routes, ApplyRequest, EpochRow};
+use central_api::{ApplyRequest, routes};
 use central_core::tenants::retention::GRACE_PERIOD;
 
 use super::directory::ServeDirectory;

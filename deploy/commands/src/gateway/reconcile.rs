@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use base::Epoch;
-use central_api::{routes, 
-    ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, PlanResponse, RevocationsRequest,
-    WIDER_ACCESS_NOTE,
+use central_api::{
+    ApplyRequest, CatalogResponse, ChangeResponse, RevocationsRequest, WIDER_ACCESS_NOTE, routes,
 };
 use central_core::plan::{BUDGET_RESTART_WARNING, PlanAction, PlanStep};
 use central_core::yaml::{self, ResolvedSecrets, SourceFile};

@@ -1,8 +1,7 @@
 //! `portolan models available`: the models that a provider or a server offers.
 
-use central_api::routes;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
+use central_api::{ServerModelsRequest, routes};
+use serde_json::Value;
 
 use crate::admin::objects::cell;
 use crate::admin::with_admin;
@@ -15,11 +14,10 @@ const COLUMNS: [&str; 5] = ["name", "operations", "context", "price.input", "pri
 pub(super) fn run(source: &str, reach: &AdminArgs, as_json: bool) -> CliResult {
     with_admin(reach, |admin| async move {
         let found: Value = if source.contains("://") {
-            admin.send(routes::LIST_SERVER_MODELS, &json!({ "url": source })).await?
+            let request = ServerModelsRequest { url: source.to_owned(), preset: None, credential: None };
+            admin.send(routes::LIST_SERVER_MODELS.returning(), &request).await?
         } else {
-            admin
-                .call(routes::LIST_KNOWN_MODELS.at(&utf8_percent_encode(source, NON_ALPHANUMERIC)))
-                .await?
+            admin.call(routes::LIST_KNOWN_MODELS.at(source).returning()).await?
         };
         let mut table = Table::new(&COLUMNS);
         for model in found.get("models").and_then(Value::as_array).into_iter().flatten() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use central_api::{routes, CheckRow, VerifyRequest, VerifyResponse, status_name};
+use central_api::{CheckRow, VerifyRequest, VerifyResponse, routes, status_name};
 use settings::escape_controls;
 use wire::verification::CheckStatus;
 

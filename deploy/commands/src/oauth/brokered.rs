@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::Name;
 use bytes::Bytes;
-use central_api::{routes, FinishLoginRequest, LoginOutcome, StartLoginRequest, StartedLogin};
+use central_api::{FinishLoginRequest, LoginOutcome, StartLoginRequest, StartedLogin, routes};
 use central_oidc::OAuthError;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;

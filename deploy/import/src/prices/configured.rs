@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::KeyHash;
-use central_api::{routes, CatalogResponse, CatalogueEntriesResponse};
+use central_api::routes;
 use central_core::model_facts::{self, KnownModel};
 use central_core::yaml::{self, ReadOptions, ResolvedSecrets, SourceFile};
 use commands::args::PricedModelArgs;

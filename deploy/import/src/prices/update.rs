@@ -1,6 +1,6 @@
 //! `portolan models prices update`: gives models the facts of central's model catalogue, or of a public one, in place of their stored ones.
 
-use central_api::{routes, ApplyRequest, CatalogResponse, ChangeResponse, PlanResponse};
+use central_api::{ApplyRequest, routes};
 use central_core::model_facts::LATEST;
 use central_core::yaml::{ResolvedSecrets, SourceFile};
 use commands::args::PricesUpdateArgs;

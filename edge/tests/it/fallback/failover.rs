@@ -20,7 +20,8 @@ async fn start<const N: usize>(models: [(&str, Behaviour); N]) -> (TestEdge, Vec
     let mut names = Vec::new();
     for (nth, (fields, behaviour)) in models.into_iter().enumerate() {
         let server = MockServer::start(&Host::real(), behaviour).await;
-        let serving = if fields.contains("serving") { "" } else { "serving: {probe: false}," };
+        let serving =
+            if fields.contains("serving") { "" } else { "serving: {probe: false, cache_salt: false}," };
         yaml += &format!(
             "- {{name: m{nth}, {PRICE}, output_cap: 8, {serving} replicas: [{{name: a, region: here, url: '{}'}}], {fields}}}\n",
             server.url

@@ -120,9 +120,10 @@ fn an_unchanged_file_warns_only_of_its_own_objects() {
 fn a_model_from_below_level_3_stays_without_facts() {
     let text = "providers: [{name: p, preset: openai, credential: x}]\nmodels: [{name: gpt-4o, provider: p}]";
     let mut old = applied(&Catalog::default(), text);
-    let model_without_facts = old.models.get_mut("gpt-4o").unwrap();
-    store(model_without_facts, None);
-    model_without_facts.price = None;
+    // Such a mesh stored a model as its file had it.
+    let files = [SourceFile { name: "a.yaml".to_owned(), text: text.to_owned() }];
+    let parsed = yaml::read(&files, &old, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
+    parsed.objects.into_iter().for_each(|object| old.apply(wire::catalog::Change::Put(object)));
     assert_eq!(cents(model(&applied(&old, text), "gpt-4o")), None);
     assert!(plan(&old, text, 4).plan.notes.concat().contains("gpt-4o (none -> $2.5"));
 }

@@ -31,10 +31,6 @@ fn the_readers_give_the_frozen_exports_and_errors() {
     let lines = results();
     let superseding: BTreeMap<_, _> = SUPERSEDING.lines().filter_map(|line| line.split_once(' ')).collect();
     for ((line, frozen), number) in lines.iter().zip(GOLDEN.lines()).zip(1..) {
-        if line != frozen {
-            println!("SUP {number} {line}\nOLD {number} {frozen}");
-            continue;
-        }
         assert_eq!(line, superseding.get(number.to_string().as_str()).unwrap_or(&frozen), "line {number}");
     }
     assert_eq!(lines.len(), GOLDEN.lines().count());

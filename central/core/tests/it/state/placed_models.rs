@@ -38,14 +38,14 @@ fn impossible_settings_are_refused_at_their_place() {
 #[test]
 fn the_controls_survive_an_export_and_only_they_need_level_4() {
     for (settings, level) in [
-        ("regions: [eu]", 1),
+        ("regions: [eu]", 3),
         ("min_replicas: 0", 4),
         ("max_replicas: 4, per_region: {us: {min_replicas: 2}, eu: {max_replicas: 0}}", 4),
         ("gpus: 3, gpu_types: [h100], concurrency: 8, tokens_per_min: 9, tags: {a: b}", 4),
     ] {
         let catalog = applied(&Catalog::default(), &model(settings));
         assert_eq!(required_level(&catalog).unwrap(), level, "{settings}");
-        assert_eq!(applied(&Catalog::default(), &yaml::export(&catalog).to_string()), catalog);
+        crate::files::assert_survives_export(&catalog);
     }
 }
 

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use central_consensus::Consensus;
 use mesh::pki;
 use runtime::{Host, Lock};
 use serde_json::Value;
 use test_kit::{Body, Handler, HttpOptions, TestServer, listen};
 use tokio::sync::{Notify, watch};
-use central_consensus::Consensus;
 
 use super::super::tests::{SingleNode, bill};
 use super::migrations::{Migration, MigrationAttempts, Schema};
 use super::*;
+use crate::usage::UsageService;
 use crate::usage::export::ExportStatus;
-use crate::usage::{Freshness, UsageService};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode};
 
@@ -243,7 +243,8 @@ fn new_exporter(
 ) -> (ClickHouseExporter, watch::Receiver<ExportStatus>) {
     let (status, receiver) = watch::channel(ExportStatus::default());
     let sink = ClickHouseSink { client: ClickHouseClient::new(host, config, tls), unsent: None };
-    let exporter = Exporter { host: host.clone(), consensus: consensus.clone(), usage: usage.clone(), status };
+    let exporter =
+        Exporter { host: host.clone(), consensus: consensus.clone(), usage: usage.clone(), status };
     (ClickHouseExporter { sink, exporter }, receiver)
 }
 

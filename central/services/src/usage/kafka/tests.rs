@@ -189,7 +189,10 @@ async fn every_receipt_arrives_under_one_id_despite_failures_and_new_leaders() {
         costs.insert(exported.receipt.cost.0);
         *per_partition.entry(*partition).or_default() += 1;
     }
-    assert_eq!((distinct.len(), costs, exporter.status.borrow().exported), (2_000, (0..2_000).collect(), 2_000));
+    assert_eq!(
+        (distinct.len(), costs, exporter.status.borrow().exported),
+        (2_000, (0..2_000).collect(), 2_000)
+    );
     assert!(
         per_partition.len() == 3 && per_partition.values().all(|count| *count > 500),
         "{per_partition:?}"

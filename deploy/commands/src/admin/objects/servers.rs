@@ -1,7 +1,6 @@
 //! Compares a new model with the list of its server.
 
-use central_api::{ServerModelsResponse, routes};
-use serde_json::json;
+use central_api::{ServerModelsRequest, ServerModelsResponse, routes};
 
 use crate::args::objects::WriteArgs;
 use crate::client::AdminClient;
@@ -21,8 +20,8 @@ pub(super) async fn warn_if_unlisted(admin: &AdminClient, options: &WriteArgs) {
     let is_checked = options.value("preset") == Some("vllm") && !options.name.contains('*');
     let Some(url) = options.value("url").filter(|_url| is_checked) else { return };
     let credential = options.value("key-env").and_then(sources::variable);
-    let request = json!({"url": url, "preset": "vllm", "credential": credential});
-    let listed: Result<ServerModelsResponse, _> = admin.send(routes::LIST_SERVER_MODELS, &request).await;
+    let request = ServerModelsRequest { url: url.to_owned(), preset: Some("vllm".to_owned()), credential };
+    let listed = admin.send(routes::LIST_SERVER_MODELS, &request).await;
     let Ok(ServerModelsResponse { url, models }) = listed else { return };
     if models.is_empty() || models.iter().any(|one| one.name == wanted) {
         return;

@@ -1,7 +1,7 @@
 //! `portolan tenants create`: a tenant with its first key and its budget.
 
 use base::Name;
-use central_api::{routes, CreateKeyRequest, IssuedKey, KeyBudget, NewTenant};
+use central_api::{CreateKeyRequest, KeyBudget, NewTenant, routes};
 use central_core::keys::free_name;
 use serde_json::{Value, json};
 use wire::catalog::ObjectKind;

@@ -2,7 +2,7 @@
 //! configuration that was read, so it overwrites no concurrent one.
 
 use base::Epoch;
-use central_api::{routes, ApplyRequest, ChangeResponse, ObjectsResponse, PlanResponse};
+use central_api::{ApplyRequest, ChangeResponse, GuardrailTestRequest, PlanResponse, routes};
 use central_core::plan::edit::{Assignment, assigned_file, without_position};
 use serde_json::{Value, json};
 use settings::{SettingError, escape_controls};
@@ -150,7 +150,9 @@ async fn follow_up(
 ) -> CliResult {
     if let Some((Value::Object(mut guardrail), text)) = test {
         guardrail.insert("name".to_owned(), json!(name));
-        test_guardrail(admin, &json!({"guardrail": guardrail, "text": text}), options).await?;
+        let request =
+            GuardrailTestRequest { name: None, guardrail: Some(json!(guardrail)), text: text.to_owned() };
+        test_guardrail(admin, &request, options).await?;
     }
     if options.values("weights-gb").is_some() {
         placement::warn_if_manual(admin).await;
@@ -161,7 +163,11 @@ async fn follow_up(
     Ok(())
 }
 
-async fn test_guardrail(admin: &AdminClient, request: &Value, options: &WriteArgs) -> CliResult {
+async fn test_guardrail(
+    admin: &AdminClient,
+    request: &GuardrailTestRequest,
+    options: &WriteArgs,
+) -> CliResult {
     let print: fn(String) = if options.edit.report.json { out::stderr_line } else { out::line };
     print(guardrails::describe_test(&guardrails::test(admin, request).await?));
     Ok(())
