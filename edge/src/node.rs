@@ -238,7 +238,7 @@ impl BoundEdge {
 
         let serving = EgressOptions { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
         let links = mesh::PeerLinks::new(endpoint.clone());
-        let calls = WaitGroup::new();
+        let calls = WaitGroup::default();
         let token_counter = TokenCounter::default();
         let link =
             ControlClient::open(&host, links.clone(), options, &snapshots, &budgets, &token_counter).await;

@@ -10,7 +10,6 @@ use http::Method;
 use serde_json::Value;
 use wire::catalog::ObjectKind;
 
-#[expect(clippy::wildcard_imports, reason = "the table names nearly every type of the API")]
 use crate::*;
 
 /// One method on one path, with the types of its JSON bodies. `()` stands for a body that is absent or not JSON.

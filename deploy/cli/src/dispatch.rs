@@ -180,3 +180,12 @@ fn print_text(text: &str) -> CliResult {
     out::raw(text);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    /// The commands' client suggests `portolan recover` when it finds these words, and cannot import the error.
+    #[test]
+    fn a_lack_of_leader_has_the_words_that_the_client_looks_for() {
+        assert!(central::consensus::ProposeError::NoLeader.to_string().contains("central has no leader"));
+    }
+}

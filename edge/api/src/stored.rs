@@ -76,7 +76,7 @@ impl StoredObjects {
             shared: edge.responses.bucket.clone().map(Storage::Bucket).map(store),
             streams: ResumableStreams::new(),
             running: Lock::default(),
-            transfers: WaitGroup::new(),
+            transfers: WaitGroup::default(),
             drained: StopHandle::new().0,
             deregisters: config.deregister,
             evacuation: Default::default(),

@@ -355,7 +355,7 @@ impl Dispatcher {
             && target.0.path.is_provider()
             && !is_converted
         {
-            outbound.head.purpose = CallPurpose::Background(mode.into());
+            outbound.head.purpose = CallPurpose::Background(mode);
         }
         if let Some(resumption) = open.arrival.resumption() {
             let purpose = &mut outbound.head.purpose;

@@ -540,13 +540,13 @@ impl OpenCall {
             code,
             charges: Vec::new(),
             tenant_generation: principal.tenant_id.generation,
-            requested_model: requested_model,
+            requested_model,
             routing: ReceiptRouting {
                 rule: self.details.rule.clone(),
                 rollout: self.rollout_arm(),
                 tool: self.billing.tool.clone(),
                 all_tags: tags.cloned().unwrap_or_default(),
-                attributes: attributes,
+                attributes,
                 unpriced: self.is_unpriced(bill),
                 prompt_cache_saved: self.price().map_or(0, |price| price.prompt_cache_saving(&bill.usage)),
                 ..ReceiptRouting::default()

@@ -140,7 +140,7 @@ fn resolve(edge: &Edge, request: &mut CallRequest, method: &Method) -> Result<Li
     let line = RequestLine {
         method: method.to_string(),
         target: target::with_query(path, &arrival.uri)?,
-        replica: None.into(),
+        replica: None,
     };
     let priced = candidate.priced_per_call(entry.price);
     let scenario = Scenario::Named(arrival.attribution.scenario.as_ref());

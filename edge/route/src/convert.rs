@@ -349,6 +349,7 @@ impl ParsedCall {
     }
 
     /// Length of the body as received, in bytes.
+    #[expect(clippy::len_without_is_empty, reason = "a parsed body is never empty")]
     pub fn len(&self) -> usize {
         match self.attachment.as_deref() {
             Some(Attachment::Files(files)) => files.len(),
@@ -490,19 +491,19 @@ pub fn outbound(
         residency: caller.residency().clone(),
         input: bound.likely,
         session: prompt.key(),
-        prompt: prompt.into(),
-        native_responses: (model.dialect == Dialect::Responses).into(),
-        is_compaction: call.is_compaction().into(),
-        batch_line: line.map(|line| call.note_tier(line, BoundedModel { model, bound })).into(),
-        wildcard_match: attempt.candidate.name_in_pool().map(str::to_owned).into(),
+        prompt: prompt,
+        native_responses: (model.dialect == Dialect::Responses),
+        is_compaction: call.is_compaction(),
+        batch_line: line.map(|line| call.note_tier(line, BoundedModel { model, bound })),
+        wildcard_match: attempt.candidate.name_in_pool().map(str::to_owned),
         retries: Default::default(),
-        batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),
-        replica_tags: call.replica_tags().clone().into(),
+        batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }),
+        replica_tags: call.replica_tags().clone(),
         keys: Default::default(),
         shortened: Default::default(),
-        may_retain: arrival.allows_retention(caller, body.size()).into(),
-        credential: caller.credential_at(&attempt.candidate).into(),
-        purpose: engine::purpose(arrival.target.verb).into(),
+        may_retain: arrival.allows_retention(caller, body.size()),
+        credential: caller.credential_at(&attempt.candidate),
+        purpose: engine::purpose(arrival.target.verb),
     };
     let outbound = OutboundCall { head, body, losses, translation };
     call.map_response(arrival, model, outbound).map_err(OutboundError::Unsupported)
@@ -569,7 +570,7 @@ mod tests {
         let without = call.size(&model).input.unwrap().0;
         let mut profile = wire::catalog::UpstreamProfile::default();
         profile.traits.set("earlier_reasoning", "required").unwrap();
-        model.profile = Arc::new(profile).into();
+        model.profile = Arc::new(profile);
         assert_eq!(call.size(&model).input, Some(Tokens(without + 9_000)));
     }
 

@@ -150,7 +150,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
         let edge = Arc::clone(&server.edge);
         let origin = connection.clone();
         match opening {
-            StreamPurpose::EdgeQuery(_) => {
+            StreamPurpose::EdgeQuery(()) => {
                 let serving = queries::serve(server.clone(), peer.region.clone(), sender, receiver);
                 for_central("query", Box::pin(serving));
             }
@@ -158,30 +158,32 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 let permit = server.calls.enter_unless_draining(&server.edge.node.draining).await;
                 drop(host.spawn("peer-call", peer_call(edge, origin, (sender, receiver), permit)));
             }
-            StreamPurpose::Detour(_) if connection.peer().role == Role::Edge => {
+            StreamPurpose::Detour(()) if connection.peer().role == Role::Edge => {
                 let permit = server.calls.enter_unless_draining(&server.edge.node.draining).await;
                 drop(host.spawn("detour", detour(edge, origin, (sender, receiver), permit)));
             }
-            StreamPurpose::Verification(_) => {
+            StreamPurpose::Verification(()) => {
                 for_central("verification", Box::pin(verification::serve(edge, sender, receiver)));
             }
-            StreamPurpose::Requests(_) => {
+            StreamPurpose::Requests(()) => {
                 let serving = Arc::clone(&edge.reporter).serve_search(peer.region.clone(), sender, receiver);
                 for_central("requests", Box::pin(serving));
             }
-            StreamPurpose::Capture(_) => {
+            StreamPurpose::Capture(()) => {
                 let egress = edge.dispatcher.egress().clone();
                 let serving = async move { egress.serve_capture_command(&origin, (sender, receiver)).await };
                 for_central("capture", Box::pin(serving));
             }
-            StreamPurpose::Playground(_) => server.spawn_playground(&connection, (sender, receiver)).await,
-            StreamPurpose::Limits(_) => drop(host.spawn("limits", share(&edge, &origin, (sender, receiver)))),
-            StreamPurpose::Sibling(_) => super::siblings::spawn(edge, &origin, (sender, receiver)),
-            StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
+            StreamPurpose::Playground(()) => server.spawn_playground(&connection, (sender, receiver)).await,
+            StreamPurpose::Limits(()) => {
+                drop(host.spawn("limits", share(&edge, &origin, (sender, receiver))))
+            }
+            StreamPurpose::Sibling(()) => super::siblings::spawn(edge, &origin, (sender, receiver)),
+            StreamPurpose::Ping(()) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
                 for_central("refusal", Box::pin(Arc::clone(&edge.reporter).serve_lookup(sender, receiver)));
             }
-            StreamPurpose::RouteQuery(_) => {
+            StreamPurpose::RouteQuery(()) => {
                 for_central("explain", Box::pin(explain::serve(edge, sender, receiver)));
             }
             StreamPurpose::Replay => {
@@ -189,16 +191,16 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 for_edge("replay", Box::pin(serving));
             }
             StreamPurpose::Stored => server.spawn_stored(origin, sender, receiver),
-            StreamPurpose::Handover(_) => {
+            StreamPurpose::Handover(()) => {
                 stored::handover::accept(&server.objects, &origin, (sender, receiver));
             }
-            StreamPurpose::Responses(_) => {
+            StreamPurpose::Responses(()) => {
                 let serving = async move {
                     store::remote::serve(&edge.responses, origin.peer(), sender, receiver).await
                 };
                 for_edge("responses", Box::pin(serving));
             }
-            StreamPurpose::Feedback(_) => {
+            StreamPurpose::Feedback(()) => {
                 for_edge("feedback", Box::pin(feedback::serve(edge, sender, receiver)));
             }
             StreamPurpose::Health => {
@@ -212,16 +214,16 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Status
             | StreamPurpose::Usage
             | StreamPurpose::Claims
-            | StreamPurpose::Receipts(_)
-            | StreamPurpose::Credentials(_)
-            | StreamPurpose::Acme(_)
-            | StreamPurpose::KeyPauses(_)
-            | StreamPurpose::Identity(_)
-            | StreamPurpose::Registration(_)
-            | StreamPurpose::Spend(_)
-            | StreamPurpose::Erasure(_)
-            | StreamPurpose::Clock(_)
-            | StreamPurpose::Detour(_)
+            | StreamPurpose::Receipts(())
+            | StreamPurpose::Credentials(())
+            | StreamPurpose::Acme(())
+            | StreamPurpose::KeyPauses(())
+            | StreamPurpose::Identity(())
+            | StreamPurpose::Registration(())
+            | StreamPurpose::Spend(())
+            | StreamPurpose::Erasure(())
+            | StreamPurpose::Clock(())
+            | StreamPurpose::Detour(())
             | StreamPurpose::Regions => {
                 tracing::warn!(peer = %connection.peer(), "rejected a kind of stream that edges do not serve");
             }

@@ -132,8 +132,8 @@ impl PlacementAgent {
         let complete = |added: RosterEntry| {
             let previous_version = reconciler.previous_version(&added.placed.model);
             let entry = reconciler.roster.get(&added.placed.name)?;
-            entry.previous_version = previous_version.into();
-            entry.upstream_model = Some(self.upstream_model(&added.placed.model)).into();
+            entry.previous_version = previous_version;
+            entry.upstream_model = Some(self.upstream_model(&added.placed.model));
             Some(entry.clone())
         };
         added.into_iter().filter_map(complete).collect()

@@ -63,7 +63,7 @@ pub(super) fn replicas(
                     replica.at_endpoint(&model.name, endpoint).filter(|one| !is_latched(&one.name))?;
                 Some(Upstream {
                     name,
-                    policy: policy,
+                    policy,
                     origin: upstream.origin.at_address(endpoint.address)?,
                     ..upstream.clone()
                 })
@@ -97,7 +97,7 @@ pub(crate) fn with_credential(
         return Some(upstream);
     }
     let issued = if replica.is_placed() {
-        credentials.get(&UpstreamId::Placement(model.name.clone().into()), "", &Auth::Dialect)
+        credentials.get(&UpstreamId::Placement(model.name.clone()), "", &Auth::Dialect)
     } else {
         credentials.get(
             &UpstreamId::Replica(model.name.clone(), replica.name.clone()),

@@ -152,7 +152,7 @@ impl BackgroundResponses {
     /// Stores a copy of `template` under `ids`.
     pub async fn add_locator(&self, template: &StoreRecord, ids: Vec<String>) -> io::Result<()> {
         let created = self.store.node.host.wall();
-        let locator = StoreRecord { ids, created, copy: None.into(), ..template.clone() };
+        let locator = StoreRecord { ids, created, copy: None, ..template.clone() };
         Box::pin(self.store.save(vec![Arc::new(locator)])).await
     }
 

@@ -194,7 +194,7 @@ impl MeasuredEdge {
 
 fn at_replica(catalog: &mut Catalog, url: &str) {
     at_replica_with_salt(catalog, url);
-    catalog.models.get_mut("tiny").unwrap().serving.cache_salt = Some(false);
+    Arc::make_mut(&mut catalog.models.get_mut("tiny").unwrap().serving).cache_salt = Some(false);
 }
 
 /// A server that may be an inference engine gets a cache salt, for which the body is written again.

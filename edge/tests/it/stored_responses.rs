@@ -699,7 +699,11 @@ async fn record(edge: &TestEdge, response: &Value) -> Option<StoreRecord> {
         .stored(&StoreRequest {
             tenant: "acme".parse().unwrap(),
             query,
-            caller: None.into(),
+            caller: Some(wire::stored::ObjectOwner {
+                tenant: "acme".parse::<base::TenantName>().unwrap().into(),
+                app: "web".parse().unwrap(),
+                user: None,
+            }),
             has_bucket: false.into(),
         })
         .await

@@ -279,7 +279,7 @@ impl Drill {
 
 /// The call names no model that exists, so it has no other effect.
 async fn send_wrong_chunk(host: Host, to: std::net::SocketAddr, role: Role, body: Bytes) -> StepResult {
-    let call = CallHead { key: "acme".parse()?, may_retain: true.into(), ..test_kit::fixtures::call_head() };
+    let call = CallHead { key: "acme".parse()?, may_retain: true, ..test_kit::fixtures::call_head() };
     let len = body.len();
     let block = wrong_block(&call, body).ok_or("the body is too short")?;
     let credentials = NodeCredentials::load(&host, Path::new(configs::CREDENTIALS)).await?;

@@ -746,5 +746,5 @@ fn registration(number: u64, size: usize) -> Command {
         have: None,
         progress: None,
     };
-    Command::Register(Registration { edge, region: "eu".parse().unwrap(), hello, issued: None.into() })
+    Command::Register(Registration { edge, region: "eu".parse().unwrap(), hello, issued: None })
 }

@@ -408,7 +408,7 @@ async fn serve(host: Host, member: ConsensusOptions, ready: impl FnOnce(Consensu
 
 fn register(edge: &str, build: usize) -> Command {
     Command::Register(Registration {
-        issued: None.into(),
+        issued: None,
         edge: edge.parse().unwrap(),
         region: "eu".parse().unwrap(),
         hello: Hello {

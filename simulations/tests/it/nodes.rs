@@ -327,7 +327,7 @@ impl Cluster {
             name: node.parse().unwrap(),
             secret: token.secret().to_vec(),
             public_key,
-            machine: None.into(),
+            machine: None,
         };
         // The handshake draws entropy, which only a host's task may do.
         let host = self.host.clone();

@@ -30,8 +30,6 @@ use crate::http::error::AdminError;
 use crate::http::routes::RouteTable;
 use crate::{AdminState, Json, SharedState, tokens};
 
-/// This path and the next two need no credentials.
-
 /// Begins the secret of a session of `portolan auth login`. A browser's secret lacks it, and so is no bearer token.
 pub(crate) const SESSION_PREFIX: &str = "portolan-session-";
 

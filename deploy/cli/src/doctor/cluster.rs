@@ -6,9 +6,7 @@ use std::net::IpAddr;
 
 use base::RegionName;
 use bytes::Bytes;
-use central_api::{
-    AttentionItem, AttentionKind, AttentionSeverity, CatalogResponse, ClocksResponse, StatusResponse, routes,
-};
+use central_api::{AttentionItem, AttentionKind, AttentionSeverity, CatalogResponse, StatusResponse, routes};
 use commands::admin::problems;
 use commands::client::AdminClient;
 use commands::context::{Identity, MeshAccess};

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use base::Epoch;
-use central_api::{IssuedKey, routes};
+use central_api::routes;
 use commands::admin::keys::{self, FIRST_TENANT};
 use commands::admin::objects::providers::{DetectedProvider, all_models};
 use commands::admin::objects::write::{ObjectChange, commit};

@@ -24,7 +24,7 @@ pub fn run(command: &AdminTokensCommand) -> CliResult {
                     &format!("Permanently revoke token {name} in the mesh at {}?", admin.address()),
                     ask.yes,
                 )?;
-                let row = admin.call(routes::REVOKE_ADMIN_TOKEN.at(&name)).await?;
+                let row = admin.call(routes::REVOKE_ADMIN_TOKEN.at(name)).await?;
                 if report.json {
                     return print_json(&row);
                 }

@@ -18,8 +18,8 @@ pub fn run(command: &CaptureCommand) -> CliResult {
         }
         CaptureCommand::Stop { id, delete, report } => with_admin(&report.reach, |admin| async move {
             let response: CaptureResponse = match *delete {
-                true => admin.call(routes::DELETE_CAPTURE.at(&id)).await?,
-                false => admin.call(routes::STOP_CAPTURE.at(&id)).await?,
+                true => admin.call(routes::DELETE_CAPTURE.at(id)).await?,
+                false => admin.call(routes::STOP_CAPTURE.at(id)).await?,
             };
             let done = if *delete { "deleted" } else { "stopped" };
             if response.unresponsive.is_empty() {
@@ -39,12 +39,12 @@ pub fn run(command: &CaptureCommand) -> CliResult {
             Ok(())
         }),
         CaptureCommand::Show { id, request: None, report } => with_admin(&report.reach, |admin| async move {
-            let response = admin.call(routes::GET_CAPTURE.at(&id)).await?;
+            let response = admin.call(routes::GET_CAPTURE.at(id)).await?;
             print(&response, report, || print_summaries(&response.summaries))
         }),
         CaptureCommand::Show { id, request: Some(request), report } => {
             with_admin(&report.reach, |admin| async move {
-                let response = admin.call(routes::GET_CAPTURED_REQUEST.at(&id).at(&request)).await?;
+                let response = admin.call(routes::GET_CAPTURED_REQUEST.at(id).at(request)).await?;
                 print(&response, report, || response.exchanges.iter().for_each(print_exchange))?;
                 if response.exchanges.is_empty() {
                     let why = format!("no exchange of {request} can be read from capture {id}");

@@ -167,12 +167,12 @@ pub async fn rollback(admin: &AdminClient, options: &args::rollback::RollbackArg
 
 /// Renames a region in the configuration and in reports. Repeating it changes nothing.
 pub async fn rename_region(admin: &AdminClient, from: &RegionName, to: &RegionName) -> CliResult {
-    admin.send(routes::RENAME_REGION.at(&from), &RenameRequest { to: to.clone() }).await.map(drop)
+    admin.send(routes::RENAME_REGION.at(from), &RenameRequest { to: to.clone() }).await.map(drop)
 }
 
 /// Revokes a key. Central retries if a concurrent change intervenes.
 pub async fn revoke(admin: &AdminClient, name: &Name, as_json: bool) -> CliResult {
-    let changed = admin.call(routes::REVOKE_KEY.at(&name)).await?;
+    let changed = admin.call(routes::REVOKE_KEY.at(name)).await?;
     print_change(&changed, as_json)
 }
 

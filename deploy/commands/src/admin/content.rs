@@ -24,7 +24,7 @@ pub fn run(command: &ContentCommand) -> CliResult {
                     &format!("Delete the content log of {tenant} in the mesh at {}?", admin.address()),
                     ask.yes,
                 )?;
-                let deleted = admin.call(routes::DELETE_CONTENT_LOG.at(&tenant)).await?;
+                let deleted = admin.call(routes::DELETE_CONTENT_LOG.at(tenant)).await?;
                 if report.json {
                     return print_json(&deleted);
                 }
@@ -38,7 +38,7 @@ pub fn run(command: &ContentCommand) -> CliResult {
 pub fn erase(EraseArgs { tenant, confirm: ask, report }: &EraseArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
         confirm(&format!("Permanently erase what edges keep of {tenant} at {}?", admin.address()), ask.yes)?;
-        let done = admin.call(routes::ERASE_RETAINED_CONTENT.at(&tenant)).await?;
+        let done = admin.call(routes::ERASE_RETAINED_CONTENT.at(tenant)).await?;
         if report.json {
             return print_json(&done);
         }

@@ -18,7 +18,7 @@ pub(super) async fn lost(
     request: &LostEdgeRequest,
     as_json: bool,
 ) -> CliResult {
-    let decided = admin.send(routes::DECLARE_EDGE_LOST.at(&edge), request).await?;
+    let decided = admin.send(routes::DECLARE_EDGE_LOST.at(edge), request).await?;
     print_decision(&decided, as_json)
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
 pub(crate) async fn refund(admin: &AdminClient, request: &RefundCrashArgs) -> CliResult {
     let refund = CrashRefundRequest { reason: request.reason.clone(), id: request.id.clone() };
     print_decision(
-        &admin.send(routes::REFUND_CRASH.at(&request.edge).at(&request.life), &refund).await?,
+        &admin.send(routes::REFUND_CRASH.at(&request.edge).at(request.life), &refund).await?,
         request.report.json,
     )
 }

@@ -140,7 +140,7 @@ async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
 }
 
 async fn send_test(admin: &AdminClient, name: &Name, as_json: bool) -> CliResult {
-    let response = admin.call(routes::TEST_WEBHOOK.at(&name)).await?;
+    let response = admin.call(routes::TEST_WEBHOOK.at(name)).await?;
     if as_json {
         print_json(&response)?;
     } else if response.failure.is_none() {

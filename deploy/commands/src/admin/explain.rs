@@ -62,7 +62,7 @@ pub fn run(arguments: &Explain) -> CliResult {
 impl Explanation {
     async fn gather(admin: &AdminClient, request: RequestId) -> Result<Self, CliError> {
         let FailureResponse { failure, refusal, unresponsive } =
-            admin.call(routes::GET_FAILURE.at(&request)).await?;
+            admin.call(routes::GET_FAILURE.at(request)).await?;
         // Only an admitted call has a receipt, and only its record has attempts.
         let expects_receipt =
             refusal.is_none() && failure.as_ref().is_none_or(|failure| !failure.attempts.is_empty());
@@ -77,7 +77,7 @@ impl Explanation {
             }
             host.sleep(RECEIPT_RETRY_INTERVAL).await;
         };
-        let details = admin.call(routes::GET_REQUEST.at(&request)).await.ok();
+        let details = admin.call(routes::GET_REQUEST.at(request)).await.ok();
         let request = request.to_string();
         Ok(Self { request, receipts, receipts_error, failure, refusal, unresponsive, details, content: None })
     }

@@ -167,7 +167,7 @@ pub fn nodes(command: &NodesCommand) -> CliResult {
             )?;
             with_admin(&report.reach, |admin| async move {
                 let row =
-                    admin.send(routes::REVOKE_NODE.at(&name), &RevokeNodeRequest { role: *role }).await?;
+                    admin.send(routes::REVOKE_NODE.at(name), &RevokeNodeRequest { role: *role }).await?;
                 if !row.ended.is_empty() {
                     out::stderr_line(format_args!("These end with it: {}.", row.ended.join(", ")));
                 }
@@ -188,7 +188,7 @@ pub fn nodes(command: &NodesCommand) -> CliResult {
                 *yes,
             )?;
             with_admin(&report.reach, |admin| async move {
-                let row = admin.call(routes::REMOVE_NODE.at(&name)).await?;
+                let row = admin.call(routes::REMOVE_NODE.at(name)).await?;
                 if report.json { print_json(&row) } else { show_nodes(&[row], false) }
             })
         }

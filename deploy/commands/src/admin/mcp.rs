@@ -38,7 +38,7 @@ pub fn run(command: &McpCommand) -> CliResult {
         McpCommand::Revoke { server, tools, report } => with_admin(&report.reach, |admin| async move {
             check_known(&fetch(&admin, Some(server), false).await?, tools)?;
             let request = ToolApprovalsRequest { approve: BTreeMap::new(), revoke: tools.clone() };
-            print_change(&admin.send(routes::CHANGE_TOOL_APPROVALS.at(&server), &request).await?, report.json)
+            print_change(&admin.send(routes::CHANGE_TOOL_APPROVALS.at(server), &request).await?, report.json)
         }),
     }
 }
@@ -123,7 +123,7 @@ async fn approve(
     }
     let approve = chosen.into_iter().map(|tool| (tool.name.clone(), tool.digest.clone())).collect();
     let request = ToolApprovalsRequest { approve, revoke: Vec::new() };
-    admin.send(routes::CHANGE_TOOL_APPROVALS.at(&server), &request).await
+    admin.send(routes::CHANGE_TOOL_APPROVALS.at(server), &request).await
 }
 
 /// The tools that have these digests; without any, all that wait for approval.

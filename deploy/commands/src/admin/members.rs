@@ -32,7 +32,7 @@ pub(super) async fn add(admin: &AdminClient, new: &AddMemberRequest, as_json: bo
 }
 
 pub(super) async fn remove(admin: &AdminClient, id: u64, as_json: bool) -> CliResult {
-    show(&admin.call(routes::REMOVE_MEMBER.at(&id)).await?, as_json)
+    show(&admin.call(routes::REMOVE_MEMBER.at(id)).await?, as_json)
 }
 
 pub(super) async fn transfer(admin: &AdminClient, to: u64, as_json: bool) -> CliResult {

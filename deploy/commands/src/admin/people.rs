@@ -167,7 +167,7 @@ fn own_tenant(me: &MeResponse, named: Option<&str>) -> Result<String, CliError> 
 async fn show_own(admin: &AdminClient, team: &TeamArgs, revoke: Option<&Name>) -> CliResult {
     let tenant = own_tenant(&admin.call(routes::GET_ME).await?, team.tenant.as_deref())?;
     if let Some(name) = revoke {
-        admin.call(routes::REVOKE_PERSONAL_KEY.at(&name)).await?;
+        admin.call(routes::REVOKE_PERSONAL_KEY.at(name)).await?;
     }
     let mut own = admin.call(routes::GET_PERSONAL_KEYS.at(tenant)).await?;
     if team.report.json {

@@ -137,8 +137,8 @@ impl Announcement {
             requests_per_s: None,
             requests_per_min: None,
             tokens_per_min: None,
-            authenticated: self.credential.is_some().into(),
-            policy: Arc::new(policy).into(),
+            authenticated: self.credential.is_some(),
+            policy: Arc::new(policy),
         };
         let announced =
             self.schema.inputs.into_iter().map(|AnnouncedTensor { name, datatype, shape, optional }| {

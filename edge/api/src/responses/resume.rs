@@ -259,14 +259,13 @@ impl Candidate {
             refusal.code().as_str()
         );
         let response = background::with_status(&queued, "failed", Some(&why));
-        let turn =
-            StoredTurn { previous: None, input: Vec::new(), response, held_by: None, sealed: None.into() };
+        let turn = StoredTurn { previous: None, input: Vec::new(), response, held_by: None, sealed: None };
         let created = self.edge.host.wall();
         let record = StoreRecord {
             ids: vec![job.id.clone()],
             created,
             turn: Some(turn),
-            runner: None.into(),
+            runner: None,
             ..locator.clone()
         };
         store.metrics.count_background("interrupted");

@@ -51,7 +51,7 @@ impl Admission {
     ) -> Self {
         let limit_queue = LimitQueue::new(&node.host, &node.limits, &node.metrics, sharing);
         budgets.share_rates(&limit_queue);
-        let mut limiter = Limiter::new(Limits { scope: Some(LimitScope::Edge).into(), ..node.limits.limits });
+        let mut limiter = Limiter::new(Limits { scope: Some(LimitScope::Edge), ..node.limits.limits });
         limiter.subject = limiter.limits().tokens_per_day.map(|_limit| "node".into());
         Self {
             node: Arc::clone(node),

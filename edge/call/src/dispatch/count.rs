@@ -29,7 +29,7 @@ impl Dispatcher {
         let overrides = model.request.merged_over(&catalog.providers.get(model.provider.as_ref()?)?.request);
         let path = endpoint.path(overrides.chat_path.as_deref())?;
         let target = base::template::fill(&path, |_model| signing::percent_encode(model.upstream_name()));
-        let line = RequestLine { method: "POST".to_owned(), target, replica: None.into() };
+        let line = RequestLine { method: "POST".to_owned(), target, replica: None };
         // An upstream takes an unread body only in its main dialect.
         let dialect = caller.routes().model(candidate.pool_name().as_str())?.model.dialect;
         let principal = caller.principal();

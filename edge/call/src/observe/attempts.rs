@@ -42,8 +42,8 @@ pub(crate) struct AttemptTimes {
     pub(crate) hops: usize,
 }
 
-impl AttemptHistory {
-    pub fn new() -> Self {
+impl Default for AttemptHistory {
+    fn default() -> Self {
         Self {
             last: None,
             count: 0,
@@ -58,7 +58,9 @@ impl AttemptHistory {
             earlier: Vec::new(),
         }
     }
+}
 
+impl AttemptHistory {
     /// The target of the last attempt.
     pub fn target(&self) -> Option<&TargetAttempt> {
         self.last.as_ref().map(|(target, _bound)| target)

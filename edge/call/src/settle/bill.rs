@@ -131,7 +131,7 @@ impl OpenCall {
             None => (usage.input, usage.audio_input),
         };
         let reported_cost = self.price().map_or(usage.reported_cost, |price| price.reported_cost(&usage));
-        let reported_cost = reported_cost.filter(|_cost| !base::mutant!(ReportedCostIgnored)).into();
+        let reported_cost = reported_cost.filter(|_cost| !base::mutant!(ReportedCostIgnored));
         let mut usage = bound.extras.complete(Usage {
             input,
             audio_input,

@@ -57,10 +57,8 @@ impl CallState {
         let text_bytes = splicer.text_bytes();
         let output = open.segment_output(tail, estimate.output, splicer.deltas());
         let reported = splicer.prompt().or(tail.usage).filter(|usage| usage.input > Tokens(0));
-        let segment = open.complete_usage(
-            Usage { output, reported_cost: None.into(), ..reported.unwrap_or(estimate) },
-            now,
-        );
+        let segment =
+            open.complete_usage(Usage { output, reported_cost: None, ..reported.unwrap_or(estimate) }, now);
         let mut carried = match &open.segments {
             Some(closed) => CarriedUsage { usage: closed.carried.with_output(segment), ..closed.carried },
             None => CarriedUsage {

@@ -104,7 +104,7 @@ impl Settlement {
             budgets: admission.budgets.clone(),
             model_names: ModelNameLimiter::default(),
             tags: Default::default(),
-            pending: WaitGroup::new(),
+            pending: WaitGroup::default(),
         }
     }
 
@@ -137,7 +137,7 @@ impl Settlement {
             caller,
             permit,
             times: CallTimes { admitted: Some(self.now()), waited_for_credit, ..CallTimes::default() },
-            attempts: AttemptHistory::new(),
+            attempts: AttemptHistory::default(),
             current: CurrentAttempt {
                 timer: None,
                 in_flight: None,

@@ -13,11 +13,13 @@ const MAX_CALLS: usize = 32_768;
 #[derive(Clone, Debug)]
 pub struct WaitGroup(Arc<Semaphore>);
 
-impl WaitGroup {
-    pub fn new() -> Self {
+impl Default for WaitGroup {
+    fn default() -> Self {
         Self(Arc::new(Semaphore::new(MAX_CALLS)))
     }
+}
 
+impl WaitGroup {
     /// Waits for a permit; `None` once the node drains.
     pub async fn enter_unless_draining(&self, draining: &StopToken) -> Option<OwnedSemaphorePermit> {
         tokio::select! {

@@ -455,7 +455,7 @@ impl RegionTicker {
                 pool.id,
                 PoolObservations {
                     report,
-                    demand: demand,
+                    demand,
                     load: occupancy.map(|occupancy| steering::report(occupancy, self.ticks)),
                     memory_percent: occupancy.and_then(|occupancy| occupancy.memory_percent),
                     speed: occupancy.and_then(|occupancy| occupancy.speed),
@@ -495,9 +495,9 @@ impl RegionTicker {
             missed_heartbeats: missed,
             traffic: Some(self.regions.traffic.take_report(now.since(self.last_digest))),
             coordinates: self.edge.coordinates.clone(),
-            problems: problems,
+            problems,
             contexts: self.edge.server_contexts.update(snapshot.catalog(), &routers.notice.contexts, now),
-            discovered: discovered,
+            discovered,
             bucket: self.regions.bucket.lock().clone().map(Box::new),
         }
     }

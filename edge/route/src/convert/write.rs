@@ -410,7 +410,7 @@ mod tests {
             let mut profile = UpstreamProfile::default();
             profile.traits.family = Some("some".into());
             setting.into_iter().for_each(|(name, value)| profile.traits.set(name, value).unwrap());
-            Model { profile: Arc::new(profile).into(), ..plain.clone() }
+            Model { profile: Arc::new(profile), ..plain.clone() }
         });
         known.chain([plain.clone()]).collect()
     }

@@ -137,10 +137,10 @@ impl BackgroundResponses {
             created: node.host.wall(),
             ids: Vec::new(),
             turn: None,
-            owner: Some(caller.owner()).into(),
-            confinements: Vec::new().into(),
-            runner: Some(Box::new(runner)).into(),
-            copy: None.into(),
+            owner: Some(caller.owner()),
+            confinements: Vec::new(),
+            runner: Some(Box::new(runner)),
+            copy: None,
         }
     }
 

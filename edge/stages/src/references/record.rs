@@ -284,10 +284,10 @@ impl ResponseRecorder {
             created: self.store.node.host.wall(),
             ids,
             turn,
-            owner: owner.into(),
-            confinements: expansion.map(|one| one.confinements.clone()).unwrap_or_default().into(),
-            runner: None.into(),
-            copy: copy.map(Box::new).into(),
+            owner: owner,
+            confinements: expansion.map(|one| one.confinements.clone()).unwrap_or_default(),
+            runner: None,
+            copy: copy.map(Box::new),
         }));
     }
 }
@@ -326,5 +326,5 @@ fn turn(
         (expansion.previous(), Vec::new())
     };
     let input = history.iter().chain(&expansion.input).map(|item| Bytes::copy_from_slice(item)).collect();
-    StoredTurn { previous: previous.cloned(), input, response, held_by, sealed: None.into() }
+    StoredTurn { previous: previous.cloned(), input, response, held_by, sealed: None }
 }

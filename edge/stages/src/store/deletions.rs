@@ -45,10 +45,10 @@ impl ResponseStore {
                 created: own.as_ref().map_or(now, |record| record.created.max(now)),
                 ids: vec![format!("{PREFIX}{id}")],
                 turn: None,
-                owner: Some(owner.clone()).into(),
-                confinements: Vec::new().into(),
-                runner: None.into(),
-                copy: None.into(),
+                owner: Some(owner.clone()),
+                confinements: Vec::new(),
+                runner: None,
+                copy: None,
             }));
         }
         self.commit().await.map(|()| own.is_some())

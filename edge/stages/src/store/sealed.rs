@@ -30,7 +30,7 @@ pub(crate) fn seal(
     let input = restore(BodyKind::Request(Operation::Chat), input.into())?;
     let response = restore(BodyKind::Response(Operation::Chat), turn.response)?;
     let text = [input.strip_suffix(b"}")?, br#","response":"#, &response, b"}"].concat();
-    let sealed = Some(encrypt(node, tenant, text)?).into();
+    let sealed = Some(encrypt(node, tenant, text)?);
     Some(StoredTurn { input: Vec::new(), response: Bytes::new(), sealed, ..turn })
 }
 

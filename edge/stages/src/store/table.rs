@@ -70,7 +70,7 @@ pub fn size(record: &StoreRecord) -> usize {
 
 /// The record without the content of its turn.
 pub(super) fn head(record: &StoreRecord) -> StoreRecord {
-    let empty = |turn| StoredTurn { input: Vec::new(), response: Bytes::new(), sealed: None.into(), ..turn };
+    let empty = |turn| StoredTurn { input: Vec::new(), response: Bytes::new(), sealed: None, ..turn };
     let record = record.clone();
     StoreRecord { turn: record.turn.map(empty), ..record }
 }
@@ -426,12 +426,12 @@ mod tests {
                 input: Vec::new(),
                 response: "{}".into(),
                 held_by: None,
-                sealed: None.into(),
+                sealed: None,
             }),
-            owner: None.into(),
-            confinements: Vec::new().into(),
-            runner: None.into(),
-            copy: None.into(),
+            owner: None,
+            confinements: Vec::new(),
+            runner: None,
+            copy: None,
         })
     }
 

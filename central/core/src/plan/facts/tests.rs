@@ -123,7 +123,7 @@ fn a_model_from_below_level_3_stays_without_facts() {
     // Such a mesh stored a model as its file had it.
     let files = [SourceFile { name: "a.yaml".to_owned(), text: text.to_owned() }];
     let parsed = yaml::read(&files, &old, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
-    parsed.objects.into_iter().for_each(|object| old.apply(wire::catalog::Change::Put(object)));
+    parsed.objects.into_iter().for_each(|object| old.apply(Change::Put(object)));
     assert_eq!(cents(model(&applied(&old, text), "gpt-4o")), None);
     assert!(plan(&old, text, 4).plan.notes.concat().contains("gpt-4o (none -> $2.5"));
 }

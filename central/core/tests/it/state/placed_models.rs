@@ -1,7 +1,6 @@
 //! The settings of placed models: their errors and exports, and their effect on running replicas.
 
 use central_core::plan::{PlanContext, resolve};
-use central_core::yaml;
 use wire::catalog::ReplicaTemplate;
 use wire::codec::required_level;
 
