@@ -113,7 +113,7 @@ impl Egress {
         let mut now = self.shared.host.now();
         let timeouts = AttemptTimeouts::new(call, now);
         let mut attempt = UpstreamAttempt { shared, call, body, timeouts, is_retry: call.attempt > 1 };
-        let mut history = AttemptHistory::default(shared, call, progress);
+        let mut history = AttemptHistory::new(shared, call, progress);
         let queue_timeout = Duration::from_millis(call.queue_timeout_ms.into());
         let mut queued_at = now;
         while history.tried.instances.len() < shared.options.attempts {
