@@ -266,7 +266,7 @@ impl Cluster {
 
     /// One central node and an edge that has just served three calls.
     async fn with_paid_calls(world: &World, settings: &str) -> Self {
-        let cluster = Self::single(world, 2, DAY).await;
+        let cluster = Self::single(world, 4, DAY).await;
         cluster.issue("edge", "e1", DAY).await;
         cluster.start_edge("e1", settings);
         for _call in 0..3 {

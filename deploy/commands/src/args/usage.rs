@@ -24,6 +24,7 @@ impl UsageFilterArgs {
 }
 
 #[derive(Debug, Args)]
+#[group(skip)]
 pub struct Usage {
     /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
     /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, tool, cache, user, minute, hour, day, week,
