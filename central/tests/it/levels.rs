@@ -64,9 +64,10 @@ budgets: [{name: b, mesh: true, unit: usd, window: day, limit: 5}]";
     let (_status, problem) = world.rejected_request(Method::POST, "/v1/apply", crate::files(file)).await;
     assert!(format!("{problem:?}").contains("portolan nodes level 5"), "{problem:?}");
 
-    world.admin_request::<api::ChangeResponse>(Method::POST, "/v1/level", json!({"to": 5})).await.unwrap();
+    let raised: api::ChangeResponse =
+        world.admin_request(Method::POST, "/v1/level", json!({"to": 5})).await.unwrap();
     let applied: api::ChangeResponse =
         world.admin_request(Method::POST, "/v1/apply", crate::files(file)).await.unwrap();
-    assert_eq!((applied.epoch, applied.changed), (base::Epoch(1), true));
+    assert_eq!((applied.epoch.0, applied.changed), (raised.epoch.0 + 1, true));
     world.stop().await;
 }

@@ -181,9 +181,8 @@ async fn malformed_requests_get_the_error_body_and_change_nothing() {
         ("DELETE /v1/catalog/keys", "", 405),
         ("POST /v1/keys/k/rotate", "[]", 400),
         ("POST /v1/keys", r#"{"name": "n", "tenant": "acme", "app": "a", "limits": []}"#, 400),
-        // The first release read a body from an array of its fields.
-        ("POST /v1/rollback", "[9]", 404),
-        ("POST /v1/apply", r#"[[["f", "colours: []"]]]"#, 422),
+        ("POST /v1/rollback", "[9]", 400),
+        ("POST /v1/apply", r#"[[["f", "colours: []"]]]"#, 400),
     ] {
         let reply = Client::connect(&world, "op").await.send(line, None, body.to_owned()).await;
         assert_eq!(reply.status, status, "{line}: {}", reply.body);

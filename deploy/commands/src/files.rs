@@ -254,7 +254,7 @@ mod tests {
     fn utf_16_is_read_and_a_damaged_file_is_invalid_at_its_place() {
         assert_eq!(read_from(&"f", &b"\xFF\xFEa\0\n\0"[..], 6).unwrap(), "a\n");
         let damaged = read_from(&"f", &b"\xFF\xFEa\0\n\0b"[..], 7).unwrap_err();
-        assert!(damaged.has_reason(ExitReason::Invalid) && damaged.message().starts_with("f:2:1: "));
+        assert!(damaged.has_reason(ExitReason::Invalid) && damaged.message().starts_with("f:2: "));
     }
 
     #[test]

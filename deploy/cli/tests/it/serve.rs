@@ -114,7 +114,7 @@ fn a_gateway_follows_its_file_explains_requests_and_survives_signals() {
     assert!(gateway.process.wait().unwrap().success());
     assert!(!site.path("data/mesh.json").exists());
     let _gateway = site.serve("");
-    assert_eq!(site.json(&format!("explain {refused} --json --mesh data"))["key"], "applied");
+    assert_eq!(site.json(&format!("explain {refused} --json --mesh data"))["refusal"]["key"], "applied");
     assert_eq!(site.spent(), 3 * CALL_COST);
 }
 

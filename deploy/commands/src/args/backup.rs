@@ -35,6 +35,7 @@ pub struct CreateArgs {
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
     /// Write central's state and receipts to one verified file, while the mesh keeps serving
+    #[command(after_help = "Examples:\n  portolan backup create portolan.backup")]
     Create(CreateArgs),
     /// Check that a backup is complete and unaltered, and show its contents (works offline)
     #[command(after_help = "Examples:\n  portolan backup verify portolan.backup --seal-keys seal.keys")]

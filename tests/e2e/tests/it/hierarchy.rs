@@ -63,11 +63,11 @@ async fn every_level_pays_and_the_first_that_cannot_is_named() {
 
     let refused = asking.call(Some("no name")).await;
     assert_eq!((refused.status.as_u16(), refused.code()), (400, "invalid_request".to_owned()));
-    // A call that was made, and one that nobody made.
+    // A call that was served has no refusal.
     let made = asking.call(None).await;
     assert_eq!(made.status, 200);
-    let unknown = mesh.operate(&["explain", &request(&made)]).unwrap_err();
-    assert!(unknown.contains("remembers"), "{unknown}");
+    until("the call's receipt", async || mesh.operate(&["explain", &request(&made)]).ok()).await;
+    assert_eq!(explained(&mesh, &made), Value::Null);
 
     let leases: Value = serde_json::from_str(
         &mesh.operate(&["budgets", "leases", "--budget", "levels-key", "--all", "--json"]).unwrap(),
@@ -368,7 +368,8 @@ fn by(answer: &TestResponse) -> String {
 
 /// What operators are told of a refused call.
 fn explained(mesh: &Mesh, refused: &TestResponse) -> Value {
-    serde_json::from_str(&mesh.operate(&["explain", &request(refused), "--json"]).unwrap()).unwrap()
+    let explanation = mesh.operate(&["explain", &request(refused), "--json"]).unwrap();
+    serde_json::from_str::<Value>(&explanation).unwrap().get_mut("refusal").unwrap().take()
 }
 
 /// What the edge in Europe wrote of a call.

@@ -49,13 +49,13 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     }
 
     let shown = until("the receipt has arrived", async || {
-        Some(report(&mesh, &["explain", &far])).filter(|shown| shown["receipts"] != json!([]))
+        details(&mesh, &far).filter(|shown| shown["receipts"] != json!([]))
     })
     .await;
     assert!(shown["summary"].as_str().unwrap().starts_with("Served in eu"), "{shown}");
     assert_eq!(shown["timeline"]["attempts"][0]["hops"][0]["node"], "edge-eu", "{shown}");
     assert!(!shown.to_string().contains(PROMPT));
-    assert_eq!(report(&mesh, &["explain", &refused])["refusal"]["code"], "model_not_found");
+    assert_eq!(details(&mesh, &refused).unwrap()["refusal"]["code"], "model_not_found");
 
     // A killed edge loses the records that it has only buffered.
     until("the refusal is on disk", async || {
@@ -75,7 +75,7 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     );
     mesh.restart("edge-ap");
     let forgotten = until("the edge answers again", async || {
-        Some(report(&mesh, &["explain", &far])).filter(|shown| shown["unresponsive"] == json!([]))
+        details(&mesh, &far).filter(|shown| shown["unresponsive"] == json!([]))
     })
     .await;
     assert_eq!((&forgotten["source"], &forgotten["request"]["input"]), (&json!("receipt"), &json!(7)));
@@ -155,4 +155,11 @@ async fn served(mesh: &Mesh, region: &str, key: &str, model: &str) -> String {
 
 fn report(mesh: &Mesh, arguments: &[&str]) -> Value {
     mesh.operate(&[arguments, &["--json"]].concat()).unwrap().parse().unwrap()
+}
+
+/// The row and the timeline of a request.
+fn details(mesh: &Mesh, request: &str) -> Option<Value> {
+    let explanation: Value =
+        serde_json::from_str(&mesh.operate(&["explain", request, "--json"]).ok()?).ok()?;
+    explanation.get("details").filter(|details| !details.is_null()).cloned()
 }

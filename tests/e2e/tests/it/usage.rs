@@ -108,8 +108,8 @@ fn check_formats_and_filters(mesh: &Mesh, spent: u64) {
     assert!(last["month"].as_str().unwrap().ends_with("-01T00:00:00Z"), "{by_user}");
     let receipts = |filter: &[&str]| mesh.operate(&[&["usage", "receipts"], filter].concat());
     assert_eq!(receipts(&["--user-hash", last["user"].as_str().unwrap()]), receipts(&["--user", "ann"]));
-    for command in ["usage", "receipts"] {
-        let mistyped = mesh.operate(&[command, "--tenant", "biled"]).unwrap_err();
+    for command in [&["usage"][..], &["usage", "receipts"]] {
+        let mistyped = mesh.operate(&[command, &["--tenant", "biled"]].concat()).unwrap_err();
         assert!(mistyped.contains("did you mean \"billed\"?"), "{mistyped}");
     }
     assert_eq!(receipts(&["--tenant", "demo"]).unwrap().trim(), "no receipts");

@@ -122,6 +122,14 @@ async fn restore_backup(level: u16) {
     assert_reports(&mesh, &expected).await;
 }
 
+/// The settings that presets have gained by level 4, to which older data is raised.
+const LATER_PRESET_FIELDS: [&str; 4] = [
+    "catalogue: anthropic",
+    "default_prices.tools.code_execution: 0.0042",
+    "operations[1]: completions",
+    "traits.service: vllm",
+];
+
 /// The export has the released bytes, and reading it or its sources gives the stored objects and credentials.
 fn assert_catalog(mesh: &Mesh, level: u16) {
     // Each level's source adds to those of the earlier ones.
@@ -137,8 +145,13 @@ fn assert_catalog(mesh: &Mesh, level: u16) {
         mesh::rewrite(&file, text);
         mesh.operate(&["config", "plan", "-f", file.to_str().unwrap()]).unwrap()
     };
-    for unchanged in sources.iter().chain([&export]).map(|text| plan(text)) {
-        assert!(unchanged.contains("Nothing to change"), "{unchanged}");
+    for planned in sources.iter().chain([&export]).map(|text| plan(text)) {
+        let mut fields = planned.lines().filter_map(|line| line.strip_prefix("    "));
+        let adds_only_preset_fields = level < 4
+            && planned.contains("0 to add, ")
+            && planned.contains(", 0 to remove")
+            && fields.all(|field| field.starts_with("! ") || LATER_PRESET_FIELDS.contains(&field));
+        assert!(planned.contains("Nothing to change") || adds_only_preset_fields, "{planned}");
     }
     let changed = plan(&sources[0].replace("vendor-b", "vendor-c"));
     assert!(changed.contains("credential") && !changed.contains("Nothing to change"), "{changed}");
