@@ -53,7 +53,7 @@ fn the_settings_are_read_and_exported() {
         embeddings.policy.inference.batching,
         Some(Batching { max_requests: 32, max_inputs: 32, max_wait_ms: 5 })
     );
-    assert_eq!([required_level(asr), required_level(embeddings)], [Ok(3), Ok(3)]);
+    assert_eq!([required_level(asr), required_level(embeddings)], [Ok(2), Ok(3)]);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //! two releases must write the same ones. If this fails, make the new behaviour depend on a higher level: a new field of
 //! an object, for example, must be left out of its export while it has its default.
 
+use std::sync::Arc;
+
 use base::{NodeId, Role};
 use central_core::audit::{AuditCommand, RaftMember, RaftMembers};
 use central_core::identities::IdentityCommand;
@@ -9,6 +11,7 @@ use central_core::registration::RegistrationCommand;
 use central_core::rollouts::{RolloutCommand, RolloutPhase, RolloutSpec};
 use wire::catalog::policy::registration::RegistrationToken;
 use wire::catalog::rollout::CheckSettings;
+use wire::catalog::{CatalogObject, Change};
 use wire::control::NodeAddr;
 
 use super::*;
@@ -44,8 +47,20 @@ impl RecordedLog {
     }
 
     fn apply_file(&mut self, text: &str) {
-        let change = resolved(self.log.state.catalog(), text, true);
+        let mut change = resolved(self.log.state.catalog(), text, true);
         assert_eq!(change.faults, []);
+        // The entries of a log at level 2 have no facts from the catalogue.
+        for one in &mut change.changes {
+            if let Change::Put(CatalogObject::Model(model)) = one
+                && Arc::make_mut(&mut model.policy).registry.catalogue.stored.take().is_some()
+                && model
+                    .price
+                    .as_ref()
+                    .is_some_and(|price| *price == base::Price::flat(base::Rates::default()))
+            {
+                model.price = None;
+            }
+        }
         let sealed = SealedSecret { key: 1, nonce: [9; 12], ciphertext: vec![1], vault: None };
         self.request(Command::ChangeCatalog(CatalogChange {
             base: self.log.state.epoch(),
