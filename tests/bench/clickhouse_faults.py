@@ -203,7 +203,15 @@ def migration(mesh: Mesh, options: argparse.Namespace) -> None:
         refusal = cluster.run("usage", "store", "migrate").stderr.strip()
         mesh.verdicts.check("missing tables are explained", "usage store schema" in refusal, refusal)
         killed = mesh.kill_after_insert(proxies, "totals")
-        schema = [cluster.binary, "usage", "store", "schema", "--config", mesh.centrals[0].config, "--server-version=18"]
+        schema = [
+            cluster.binary,
+            "usage",
+            "store",
+            "schema",
+            "--config",
+            mesh.centrals[0].config,
+            "--server-version=18",
+        ]
         for statement in subprocess.check_output(schema, text=True).split(";")[:-1]:
             server.sql(statement)
         done = cluster.run("usage", "store", "migrate")

@@ -17,7 +17,9 @@ def check(gateway: Gateway, server: ClickHouse) -> None:
         gateway.stop(node, signal.SIGTERM)
         gateway.options = [f"--central-config={settings}", f"--region={region}"]
         gateway.start(node)
-        wait_for("the store", lambda: "usage is in ClickHouse" in gateway.run("usage", "store", "status").stdout, 120, 1)
+        wait_for(
+            "the store", lambda: "usage is in ClickHouse" in gateway.run("usage", "store", "status").stdout, 120, 1
+        )
         require("a request is served", gateway.chat("gpt-5-mini").status == 200)
         await_only_row(gateway, [region, str(count)], "--by", "region")
         await_only_row(gateway, ["main", str(count)], "--by", "tenant", "--region", region)

@@ -104,7 +104,9 @@ class Benchmark:
             if self.options.clickhouse:
                 server = f'url = "{self.options.clickhouse}"\nuser = "default"\ndatabase = "{database}"'
                 members.restart_members(cluster, f'[usage]\nstore = "clickhouse"\n[usage.clickhouse]\n{server}')
-                wait_for("the switch", lambda: cluster.query("usage", "store", "status")["store"] == "clickhouse", 60, 1)
+                wait_for(
+                    "the switch", lambda: cluster.query("usage", "store", "status")["store"] == "clickhouse", 60, 1
+                )
             else:
                 limit = self.options.max_mib
                 members.restart_members(cluster, f"[usage]\nmax_mib = {limit}" if limit else "")

@@ -211,7 +211,9 @@ def check_prices(portolan: str, catalogue: str, ours: str) -> None:
     check("imported prices show no drift", run(*drift).returncode == 0)
     run("config", "edit", "model", "claude", "price.output=1", *mesh)
     check("a changed price does", run(*drift).returncode == 6)
-    Path("update.yaml").write_text(run("models", "prices", "import", "claude", "--update", "--from", catalogue, *mesh).stdout)
+    Path("update.yaml").write_text(
+        run("models", "prices", "import", "claude", "--update", "--from", catalogue, *mesh).stdout
+    )
     check(
         "an update removes the drift",
         run("config", "apply", "-f", "update.yaml", *mesh).returncode == 0 and run(*drift).returncode == 0,
@@ -227,11 +229,23 @@ def main(portolan: str, venv: Path) -> None:
     prices = Server(lambda _request: Response(200, cost_map.read_bytes()), ["GET"])
     catalogue = f"{prices.url}/{cost_map.name}"
     write_exports()
-    command = [portolan, "config", "import", "litellm", str(CONFIG), "keys.json", "teams.json", "--prices", catalogue, "--all"]
+    command = [
+        portolan,
+        "config",
+        "import",
+        "litellm",
+        str(CONFIG),
+        "keys.json",
+        "teams.json",
+        "--prices",
+        catalogue,
+        "--all",
+    ]
     report = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     check("no secret is in the report or the file", "canary" not in report + Path("portolan.yaml").read_text())
     check(
-        "the file is valid", subprocess.run([portolan, "config", "validate", "-f", "portolan.yaml"], check=False).returncode == 0
+        "the file is valid",
+        subprocess.run([portolan, "config", "validate", "-f", "portolan.yaml"], check=False).returncode == 0,
     )
     their_port, our_port = free_port(), free_port()
     theirs, ours = f"http://127.0.0.1:{their_port}", f"http://127.0.0.1:{our_port}"

@@ -76,7 +76,8 @@ async fn responses_pass_with_unknown_parts() {
 
 /// Sends variants of `request` through a peer. `paths` and `answers` are those of a whole response and of a stream.
 async fn check(dialect: &str, paths: [&str; 2], request: &Value, answers: [Value; 2]) {
-    let model = format!("{PRICE}, dialect: {dialect}, output_cap: 50, context: 100000");
+    let model =
+        format!("{PRICE}, dialect: {dialect}, output_cap: 50, context: 100000, serving: {{probe: false}}");
     let stage = Box::pin(TwoEdgeSetup::start(&model)).await;
     stage.use_newest_level();
     let mut runner = TestRunner::default();

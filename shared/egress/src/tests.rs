@@ -122,7 +122,8 @@ fn upstream(name: &str, fake: &FakeUpstream) -> Upstream {
         credential: None,
         limits: UpstreamLimits::default(),
         region: None,
-        serving: Arc::default(),
+        // With a salt, bodies would not arrive as they were sent.
+        serving: Arc::new(wire::catalog::ServingPolicy { cache_salt: Some(false), ..Default::default() }),
         profile: Arc::default(),
         probe: None,
         basic_check: None,

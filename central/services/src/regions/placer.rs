@@ -219,9 +219,9 @@ mod tests {
                 work: [(ClassId(0), rate * 600)].into(),
                 ..EdgeReport::default()
             };
-            let fleet = Some(Fleet { nodes: vec![8], gpu_gb: 80, cost_percent: 100, ..Fleet::default() });
+            let fleet = Some(eight_gpus());
             let digest = EdgeObservations {
-                pools: [(PoolId(0), PoolObservations { report, ..PoolObservations::default() })].into(),
+                pools: [(PoolId(0), observations(report, SpeedProfile::ASSUMED))].into(),
                 rtts_us: [(Site::default(), 0)].into(),
                 fleet,
                 ..EdgeObservations::default()
@@ -257,11 +257,11 @@ mod tests {
             let now = Mono::ZERO + Duration::from_secs(second);
             let report =
                 EdgeReport { span_ms: 1_000, work: [(ClassId(0), 20_000)].into(), ..EdgeReport::default() };
+            let mean = if second < 60 { SpeedProfile::ASSUMED } else { learned };
             let digest = EdgeObservations {
-                pools: [(PoolId(0), PoolObservations { report, speed, ..PoolObservations::default() })]
-                    .into(),
+                pools: [(PoolId(0), PoolObservations { speed, ..observations(report, mean) })].into(),
                 rtts_us: [(Site::default(), 0)].into(),
-                fleet: Some(Fleet { nodes: vec![8], gpu_gb: 80, cost_percent: 100, ..Fleet::default() }),
+                fleet: Some(eight_gpus()),
                 ..EdgeObservations::default()
             };
             survey.record_digest(&edge, digest, &agreed.ids, now);
@@ -289,7 +289,7 @@ mod tests {
         let goal = PlacementGoal { edge: "first".parse().unwrap(), replicas: [(model.clone(), 1)].into() };
         agreed.placement.goals.insert(edge.region.clone(), goal);
         let mut survey = MeshObservations::new(Mono::ZERO);
-        let fleet = Some(Fleet { nodes: vec![8], gpu_gb: 80, ..Fleet::default() });
+        let fleet = Some(eight_gpus());
         let now = Mono::ZERO + Duration::from_secs(60);
         let at = WallMs::default();
         assert!(!survey.knows_regions(&agreed, Mono::ZERO));
@@ -316,7 +316,7 @@ mod tests {
             agreed.placement.auto = true;
             Arc::make_mut(&mut agreed.plan).down.insert(Site::default());
             let mut survey = MeshObservations::new(Mono::ZERO);
-            let fleet = Some(Fleet { nodes: vec![8], gpu_gb: 80, ..Fleet::default() });
+            let fleet = Some(eight_gpus());
             let at = WallMs::default();
             survey.record_digest(
                 &edge,
@@ -328,6 +328,21 @@ mod tests {
             let (states, _rows) = survey.start_states(&catalog, &agreed, Mono::ZERO, at);
             assert_eq!(states.get("m").copied(), expected);
         }
+    }
+
+    fn eight_gpus() -> Fleet {
+        let node = wire::regions::GpuNode { name: "0".to_owned(), gpus: 8, gpu_gb: 80, ..Default::default() };
+        Fleet { nodes: vec![8], gpu_gb: 80, cost_percent: 100, inventory: vec![node], ..Fleet::default() }
+    }
+
+    /// A report with the arrivals that make its work, if each call is of the size `mean`.
+    fn observations(report: EdgeReport, mean: SpeedProfile) -> PoolObservations {
+        let each =
+            u64::from(mean.input_tokens) + u64::from(mean.output_tokens) * wire::regions::OUTPUT_WEIGHT;
+        let calls = |work: u64| u32::try_from((work + each / 2) / each).unwrap();
+        let arrivals = report.work.iter().map(|(class, work)| (*class, calls(*work))).collect();
+        let demand = Some(wire::regions::PoolDemand { arrivals, ..Default::default() });
+        PoolObservations { report, demand, ..PoolObservations::default() }
     }
 
     fn planned_gpus(problem: &PlacementProblem<'_>) -> u64 {

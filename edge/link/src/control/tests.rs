@@ -164,6 +164,7 @@ impl Central {
             by: "test".to_owned(),
             note: String::new(),
         };
+        central.commit(Command::RaiseLevel { to: base::level::MIN_LEVEL }, WallMs::from_millis(1));
         central.commit(Command::ChangeCatalog(change), WallMs::from_millis(1));
         assert_eq!(central.state.epoch(), Epoch(1));
         central

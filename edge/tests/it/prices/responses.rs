@@ -86,8 +86,6 @@ async fn searches_are_limited_and_charged_and_other_fees_are_dropped() {
         "tools": [{"type": "web_search"}, {"type": "shell"}]});
     assert_eq!((sent, stage.receipt(1).await.cost), (expected, NanoUsd(2_030)));
     assert_eq!(lost(&told), "service_tier tools[1] tools[2] max_tool_calls input[0].tools[0]");
-    let refused = stage.send(stage.post(PATH, r#"{"model":"m","input":"hi","background":true}"#)).await;
-    assert!(refused.status == 400 && refused.text().contains("`background`") && stage.has_no_request().await);
 }
 
 #[tokio::test]

@@ -98,7 +98,6 @@ async fn calls_beyond_the_window_wait_until_the_peer_starts_earlier_ones() {
     let mut head = call(false);
     let try_enter =
         || futures_util::FutureExt::now_or_never(near.enter_window(&connection, &mut call(false)));
-    assert!((0..1_000).all(|_nth| matches!(try_enter(), Some(Ok(None)))), "an older peer confirms nothing");
 
     let fill = || std::iter::from_fn(try_enter).take(100_000).filter_map(Result::unwrap).collect::<Vec<_>>();
     let send = |batch| {

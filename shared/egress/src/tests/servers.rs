@@ -200,8 +200,7 @@ async fn a_recognized_engine_gets_a_salt_and_priorities_in_its_own_direction() {
         ("sglang", low_first, [Some(0), Some(1)]),
         ("llamacpp", "{}", [Some(7), Some(7)]),
     ] {
-        let pool = Pool::start(1, |_| {}).await;
-        pool.host.formats().raise(base::level::NEWEST_LEVEL);
+        let pool = Pool::start(1, |spec| spec.serving = Arc::default()).await;
         pool.route(0, MODELS, ok(&format!(r#"{{"data":[{{"id":"m","owned_by":"{owner}"}}]}}"#)));
         pool.route(0, "GET /server_info", ok(options));
         pool.after(12).await;
@@ -227,9 +226,8 @@ async fn an_unrecognized_server_gets_a_salt_at_once_unless_it_answers_only_witho
     })
     .await;
     let host = net.host();
-    host.formats().raise(base::level::NEWEST_LEVEL);
     let egress = egress(&host, &[]);
-    egress.install(vec![upstream("r", &fake)]);
+    egress.install(vec![Upstream { serving: Arc::default(), ..upstream("r", &fake) }]);
     // Whether the call succeeds, and whether each of its requests has a salt.
     let send = async |body: &'static str| {
         let before = fake.requests().len();
@@ -265,9 +263,8 @@ async fn a_refusal_with_another_cause_is_not_repeated_without_the_salt() {
             FakeUpstream::reading(&net, move |_request| vec![with_status("400 Bad Request", "", &error)])
                 .await;
         let host = net.host();
-        host.formats().raise(base::level::NEWEST_LEVEL);
         let egress = egress(&host, &[]);
-        egress.install(vec![upstream("r", &fake)]);
+        egress.install(vec![Upstream { serving: Arc::default(), ..upstream("r", &fake) }]);
         let failure = egress.serve(call(false), Bytes::from("{}").into(), None).await.err().unwrap();
         assert!(format!("{failure:?}").contains(message), "{failure:?}");
         assert_eq!(fake.requests().len(), requests, "{message}");
@@ -276,8 +273,7 @@ async fn a_refusal_with_another_cause_is_not_repeated_without_the_salt() {
 
 #[tokio::test(start_paused = true)]
 async fn a_later_tenant_of_a_name_has_another_salt() {
-    let pool = Pool::start(1, |_| {}).await;
-    pool.host.formats().raise(base::level::NEWEST_LEVEL);
+    let pool = Pool::start(1, |spec| spec.serving = Arc::default()).await;
     let later = vec![(crate::call::engine::TENANT_GENERATION.to_owned(), b"7".to_vec())];
     for headers in [Vec::new(), Vec::new(), later] {
         pool.egress.serve(CallHead { headers, ..call(false) }, Bytes::from("{}").into(), None).await.unwrap();
@@ -290,10 +286,11 @@ async fn a_later_tenant_of_a_name_has_another_salt() {
 #[tokio::test(start_paused = true)]
 async fn an_engines_api_is_called_with_a_bearer_token_only_if_it_takes_a_salt() {
     for (field, is_called) in [("cache_salt", true), ("other", false)] {
-        let pool =
-            Pool::start(1, |spec| Arc::make_mut(&mut spec.profile).traits.service = Some("vllm".into()))
-                .await;
-        pool.host.formats().raise(base::level::NEWEST_LEVEL);
+        let pool = Pool::start(1, |spec| {
+            spec.serving = Arc::default();
+            Arc::make_mut(&mut spec.profile).traits.service = Some("vllm".into());
+        })
+        .await;
         let body = serde_json::json!({"content": {"application/json": {"schema": {"$ref": "#/request"}}}});
         let document = serde_json::json!({
             "paths": {"/v1/messages": {"post": {"requestBody": body}}},

@@ -60,7 +60,7 @@ async fn a_client_without_a_certificate_gets_no_connection_but_a_join() {
         let connecting =
             client.connect_with(config, central.local_addr().unwrap(), crate::tls::SERVER_NAME).unwrap();
         let closed = connecting.await.unwrap().closed().await.to_string();
-        assert!(closed.contains("presented no certificate"), "{closed}");
+        assert!(closed.contains("peer sent no certificates"), "{closed}");
     }
 }
 
