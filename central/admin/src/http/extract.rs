@@ -55,7 +55,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, AdminError> {
         let BufferedBody(body) = BufferedBody::from_request(request, state).await?;
-        parse_object(&body).map(Self)
+        parse_json(&body).map(Self)
     }
 }
 
@@ -64,16 +64,8 @@ impl<S: Send + Sync, T: DeserializeOwned + Default> FromRequest<S> for OptionalJ
 
     async fn from_request(request: Request, state: &S) -> Result<Self, AdminError> {
         let BufferedBody(body) = BufferedBody::from_request(request, state).await?;
-        if body.is_empty() { Ok(Self(T::default())) } else { parse_object(&body).map(Self) }
+        if body.is_empty() { Ok(Self(T::default())) } else { parse_json(&body).map(Self) }
     }
-}
-
-/// Refuses an array, from which serde would also read a struct.
-fn parse_object<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
-    if body.trim_ascii_start().starts_with(b"[") {
-        return Err(AdminError::bad_request("invalid request body: expected a JSON object"));
-    }
-    parse_json(body)
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for QueryParams {

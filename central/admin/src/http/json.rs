@@ -34,6 +34,10 @@ fn json_response(body: serde_json::Result<Vec<u8>>) -> Response {
 }
 
 pub(crate) fn parse_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
+    // serde would also read a struct from an array.
+    if body.trim_ascii_start().starts_with(b"[") {
+        return Err(AdminError::bad_request("invalid request body: expected a JSON object"));
+    }
     let parsed = serde_json::from_slice::<T>(body).or_else(|error| match with_integers(body) {
         Some(value) => serde_json::from_value(value),
         None => Err(error),

@@ -83,7 +83,8 @@ async fn charge_for_an_undispatched_hold(keeps_intents: bool) -> Amount {
     assert!(central.superseded);
     central.talk(&second, 12).await;
     let row = central.row();
-    assert_eq!((row.receipts, row.outstanding, row.orphaned), (Amount(7), Amount(0), Amount(0)));
+    // What is outstanding is the second life's standing credit.
+    assert_eq!((row.receipts, row.outstanding, row.orphaned), (Amount(7), Amount(4), Amount(0)));
     drop(in_flight);
     row.crash
 }

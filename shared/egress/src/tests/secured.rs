@@ -86,7 +86,7 @@ async fn hops_of_two(server: &TlsServer, host: &Host, trusted: &str) -> Result<u
         credential: None,
         limits: UpstreamLimits::default(),
         region: None,
-        serving: Arc::default(),
+        serving: Arc::new(wire::catalog::ServingPolicy { cache_salt: Some(false), ..Default::default() }),
         profile: Arc::default(),
         probe: None,
         basic_check: None,

@@ -371,7 +371,7 @@ impl Pool {
                 ..call(false)
             };
             drop(self.host.spawn("call", async move {
-                if egress.serve(head, Bytes::new().into(), None).await.is_ok() {
+                if egress.serve(head, Bytes::from("{}").into(), None).await.is_ok() {
                     waiting.lock().retain(|other| *other != second);
                 }
             }));
