@@ -491,7 +491,7 @@ pub fn outbound(
         residency: caller.residency().clone(),
         input: bound.likely,
         session: prompt.key(),
-        prompt: prompt,
+        prompt,
         native_responses: (model.dialect == Dialect::Responses),
         is_compaction: call.is_compaction(),
         batch_line: line.map(|line| call.note_tier(line, BoundedModel { model, bound })),

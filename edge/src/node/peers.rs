@@ -176,7 +176,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             }
             StreamPurpose::Playground(()) => server.spawn_playground(&connection, (sender, receiver)).await,
             StreamPurpose::Limits(()) => {
-                drop(host.spawn("limits", share(&edge, &origin, (sender, receiver))))
+                drop(host.spawn("limits", share(&edge, &origin, (sender, receiver))));
             }
             StreamPurpose::Sibling(()) => super::siblings::spawn(edge, &origin, (sender, receiver)),
             StreamPurpose::Ping(()) => drop(host.spawn("ping", MeshConnection::pong(sender))),

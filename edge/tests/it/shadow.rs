@@ -22,7 +22,7 @@ async fn start(region: &str, limit: u64, act: Behaviour) -> (TestEdge, MockServe
     let host = Host::real();
     let primary = MockServer::start(&host, Behaviour::Complete).await;
     let shadow = MockServer::start(&host, act).await;
-    let scope = BudgetScope::Shadow("new".parse::<base::ModelName>().unwrap().into());
+    let scope = BudgetScope::Shadow("new".parse::<base::ModelName>().unwrap());
     let budget = Budget { scope, limit: Amount(limit), ..fixtures::budget("copies", Unit::NanoUsd) };
     let world = TestEdge::start(&primary.url, |_config, all| {
         *all = catalog(&format!(

@@ -704,7 +704,7 @@ async fn record(edge: &TestEdge, response: &Value) -> Option<StoreRecord> {
                 app: "web".parse().unwrap(),
                 user: None,
             }),
-            has_bucket: false.into(),
+            has_bucket: false,
         })
         .await
         .records

@@ -137,7 +137,7 @@ async fn a_cap_beyond_the_models_is_lowered_on_the_wire_and_a_smaller_one_passes
     let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let world = TestEdge::start(&server.url, |_, catalog| {
         std::sync::Arc::make_mut(&mut catalog.models.get_mut("tiny").unwrap().serving).cache_salt =
-            Some(false)
+            Some(false);
     })
     .await;
     for (given, sent) in [

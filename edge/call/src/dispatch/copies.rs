@@ -156,7 +156,7 @@ fn request_line(
     RequestLine {
         method: method.to_owned(),
         target: format!("{}/{id}{below}{query}", path.trim_end_matches('/')),
-        replica: replica,
+        replica,
     }
 }
 

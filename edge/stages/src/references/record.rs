@@ -284,7 +284,7 @@ impl ResponseRecorder {
             created: self.store.node.host.wall(),
             ids,
             turn,
-            owner: owner,
+            owner,
             confinements: expansion.map(|one| one.confinements.clone()).unwrap_or_default(),
             runner: None,
             copy: copy.map(Box::new),

@@ -79,7 +79,7 @@ routes: [{{name: r, targets: [m], guardrails: [g], shadow: {{model: new, share: 
     .await;
     let mut all = setup.world.edge.snapshots.load().catalog().clone();
     all.budgets.get_mut("all").unwrap().scope =
-        BudgetScope::Shadow("new".parse::<base::ModelName>().unwrap().into());
+        BudgetScope::Shadow("new".parse::<base::ModelName>().unwrap());
     setup.world.install(9, all).await;
     setup.post(CHAT, &chat("r", MAIL, false)).await;
     assert_masked(&until(async || setup.guard.requests().pop()).await.to_string());

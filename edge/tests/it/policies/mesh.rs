@@ -279,7 +279,7 @@ fn budgets() -> [Budget; 3] {
     [
         (1, 1, BudgetScope::Model(None, name("other"))),
         (2, 1, BudgetScope::Model(None, name("own"))),
-        (3, 1 << 40, BudgetScope::Shadow(name("other").into())),
+        (3, 1 << 40, BudgetScope::Shadow(name("other"))),
     ]
     .map(|(id, limit, scope)| Budget {
         id: BudgetId(id),
