@@ -1,4 +1,4 @@
-//! What an edge needs before a request has a route.
+//! The front of an edge: listeners, configuration, authentication, limits and token counts.
 //!
 //! | Modules | Responsibility |
 //! |---|---|

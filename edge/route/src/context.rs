@@ -1,4 +1,4 @@
-//! What every stage may use: the node's name and limits, its clock, configuration, memory and metrics.
+//! The node context that all stages share: its name and limits, clock, configuration, memory and metrics.
 
 pub mod masking_keys;
 

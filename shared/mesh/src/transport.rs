@@ -59,7 +59,7 @@ const CID_LEN: usize = 12;
 /// sees the ALPN protocol, so the id's length announces the kind of connection.
 const NODE_INITIAL_CID_LEN: usize = 16;
 
-/// Who dials a connection.
+/// The kind of client that initiates a QUIC connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialler {
     /// A machine without a certificate. Its one stream has a fixed window.
