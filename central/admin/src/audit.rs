@@ -226,35 +226,37 @@ fn unreadable(error: &io::Error) -> AdminError {
     ))
 }
 
-impl AdminState {
-    /// Commits the author of a change of membership before it is attempted, because Raft's own entries cannot name one.
-    pub(super) async fn announce_member_change(&self, action: &str, target: &str) -> Result<(), AdminError> {
-        let Some(event) = request_event(action, target) else { return Ok(()) };
-        let committed = self.audit.commit(event.with_result(AuditResult::Started, "")).await;
-        committed.map_err(|error| AdminError::unavailable(format!("the members are unchanged: {error}")))
-    }
+/// Commits the author of a change of membership before it is attempted, because Raft's own entries cannot name one.
+pub(super) async fn announce_member_change(
+    admin: &AdminState,
+    action: &str,
+    target: &str,
+) -> Result<(), AdminError> {
+    let Some(event) = request_event(action, target) else { return Ok(()) };
+    let committed = admin.audit.commit(event.with_result(AuditResult::Started, "")).await;
+    committed.map_err(|error| AdminError::unavailable(format!("the members are unchanged: {error}")))
+}
 
-    /// Queues the record of an operation that wrote no log entry.
-    pub(super) fn record_operation(&self, action: &str, target: &str) {
-        if let Some(event) = request_event(action, target) {
-            self.audit.record(event);
-        }
+/// Queues the record of an operation that wrote no log entry.
+pub(super) fn record_operation(admin: &AdminState, action: &str, target: &str) {
+    if let Some(event) = request_event(action, target) {
+        admin.audit.record(event);
     }
+}
 
-    /// Waits until the member `leaving` can go without audit records being lost.
-    pub(super) async fn wait_for_audit_copy(&self, leaving: NodeId) -> Result<(), AdminError> {
-        let size = self.consensus.audit_head().await.size;
-        let until = self.host.now() + COPY_TIMEOUT;
-        while Box::pin(self.consensus.has_only_audit_copy(leaving, size)).await {
-            if self.host.now() >= until {
-                return Err(AdminError::conflict(format!(
-                    "member {leaving} stays, because the others are still copying its audit records; retry later"
-                )));
-            }
-            self.host.sleep(COPY_POLL_INTERVAL).await;
+/// Waits until the member `leaving` can go without audit records being lost.
+pub(super) async fn wait_for_audit_copy(admin: &AdminState, leaving: NodeId) -> Result<(), AdminError> {
+    let size = admin.consensus.audit_head().await.size;
+    let until = admin.host.now() + COPY_TIMEOUT;
+    while Box::pin(admin.consensus.has_only_audit_copy(leaving, size)).await {
+        if admin.host.now() >= until {
+            return Err(AdminError::conflict(format!(
+                "member {leaving} stays, because the others are still copying its audit records; retry later"
+            )));
         }
-        Ok(())
+        admin.host.sleep(COPY_POLL_INTERVAL).await;
     }
+    Ok(())
 }
 
 /// A change by the actor of the running request.

@@ -1,5 +1,6 @@
 //! The admin handler that streams a backup.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Extension;
@@ -10,13 +11,14 @@ use central_api::routes;
 use central_core::access::Permission;
 use central_services::backup::{BackupExport, ExportError};
 use http::header::CONTENT_TYPE;
-use tokio::sync::{OwnedMutexGuard, mpsc};
+use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
 use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{ActorExtension, AdminState, SharedState};
+use crate::sources::tracks_sources;
 
 /// Chunks queued for the connection.
 const QUEUED_CHUNKS: usize = 8;
@@ -39,7 +41,7 @@ async fn download(
         [(name, value)] if name == "local" && (value == "true" || value == "false") => value == "true",
         _other => return Err(AdminError::bad_request("the only parameter is local=true")),
     };
-    let (mut export, turn) = match admin.begin_backup(local).await {
+    let (mut export, turn) = match admin.backups.begin(&admin, local).await {
         Ok(begun) => begun,
         Err(error) => {
             audit(&by, "back up", "", &Err::<(), _>(AdminError::unavailable(error.message())));
@@ -47,7 +49,8 @@ async fn download(
         }
     };
     // From level 5 on, the backup itself has the caller's binding.
-    export.manifest.operator = by.principal.certificate().filter(|_name| !admin.tracks_sources()).cloned();
+    export.manifest.operator =
+        by.principal.certificate().filter(|_name| !tracks_sources(&admin.consensus)).cloned();
     let (chunks, mut queue) = mpsc::channel(QUEUED_CHUNKS);
     drop(admin.host.spawn("backup", async move {
         let what = format!("log index {}", export.manifest.revision);
@@ -62,12 +65,29 @@ async fn download(
     Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(body)).into_response())
 }
 
-impl AdminState {
-    async fn begin_backup(&self, local: bool) -> Result<(BackupExport, OwnedMutexGuard<()>), AdminError> {
-        let turn = Arc::clone(&self.backup_turn).try_lock_owned();
+/// Begins this node's backups, one at a time.
+#[derive(Debug)]
+pub struct BackupSender {
+    /// The node's data directory.
+    data: PathBuf,
+    /// Held while a backup is sent, which keeps the encoded state in memory.
+    turn: Arc<Mutex<()>>,
+}
+
+impl BackupSender {
+    pub fn new(data: PathBuf) -> Self {
+        Self { data, turn: Arc::default() }
+    }
+
+    async fn begin(
+        &self,
+        admin: &AdminState,
+        local: bool,
+    ) -> Result<(BackupExport, OwnedMutexGuard<()>), AdminError> {
+        let turn = Arc::clone(&self.turn).try_lock_owned();
         let turn = turn.map_err(|_held| AdminError::unavailable("this node is already sending a backup"))?;
-        let node = (self.overview.links.endpoint().identity(), self.data.as_path());
-        let export = BackupExport::begin(&self.host, node, (&self.consensus, &self.usage), local).await;
+        let node = (admin.overview.links.endpoint().identity(), self.data.as_path());
+        let export = BackupExport::begin(&admin.host, node, (&admin.consensus, &admin.usage), local).await;
         Ok((export.map_err(unavailable)?, turn))
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 async fn counts(State(admin): SharedState) -> ApiResult<api::CacheResponse> {
-    let _permit = admin.begin_fan_out()?;
+    let _permit = admin.queries.begin()?;
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     let mut routes = BTreeMap::new();
     let mut edges = Vec::new();
@@ -41,7 +41,7 @@ async fn counts(State(admin): SharedState) -> ApiResult<api::CacheResponse> {
         };
         routes.insert(route.name.clone(), zero);
     }
-    let querying = admin.query_edges(&EdgeQuery::Cache, |node, counts: CacheCounts| {
+    let querying = admin.queries.query_edges(&EdgeQuery::Cache, |node, counts: CacheCounts| {
         let CacheCounts { entries, bytes, max_bytes, routes: lookups } = counts;
         edges.push(api::CacheEdgeRow { edge: node.name, region: node.region, entries, bytes, max_bytes });
         for more in lookups {
@@ -67,7 +67,7 @@ async fn purge(
     let scope = request.tenant.map_or_else(|| routes.clone(), PurgeScope::Tenant);
     let purge = CachePurge { scope, by: by.name.clone() };
     let step = |current: Arc<Catalog>| std::future::ready(plan_purge(&current, &routes, &purge));
-    let done = admin.commit_change(&by, step).await;
+    let done = admin.changes.commit(&by, step).await;
     audit(&by, "purge cache", &settings::redact(&purge.scope.to_string()), &done);
     done.map(Json)
 }

@@ -68,7 +68,7 @@ async fn start(
     admin.consensus.read_index().await?;
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     check(&request, &catalog).map_err(AdminError::unprocessable)?;
-    let _permit = admin.begin_fan_out()?;
+    let _permit = admin.queries.begin()?;
     let id = format!("cap-{:012x}", admin.host.random_u64() >> 16);
     let spec = CaptureSpec {
         id: id.parse().map_err(|error: base::IdError| AdminError::internal(error.to_string()))?,
@@ -84,7 +84,7 @@ async fn start(
     let note = format!("for {} s: {}", spec.duration_s, spec.reason);
     let event = audit_event(AuditCategory::Change, "capture.start", &spec)?;
     admin.audit.commit(event.with_result(AuditResult::Done, &note)).await?;
-    let replies = admin.send_capture_command(&CaptureCommand::Start(spec)).await;
+    let replies = send_capture_command(&admin, &CaptureCommand::Start(spec)).await;
     if replies.captures.is_empty() {
         return Err(AdminError::conflict(
             "every node that responded already keeps eight captures; delete one with `portolan requests capture stop ID --delete`",
@@ -117,8 +117,9 @@ fn check(request: &api::StartCaptureRequest, catalog: &Catalog) -> Result<(), St
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<api::CapturesResponse> {
-    let _permit = admin.begin_fan_out()?;
-    let NodeReplies { captures, unresponsive, .. } = admin.send_capture_command(&CaptureCommand::List).await;
+    let _permit = admin.queries.begin()?;
+    let NodeReplies { captures, unresponsive, .. } =
+        send_capture_command(&admin, &CaptureCommand::List).await;
     let mut captures: Vec<_> = captures.into_values().collect();
     captures.sort_by_key(|capture| std::cmp::Reverse(capture.spec.started));
     Ok(Json(api::CapturesResponse { captures, unresponsive }))
@@ -128,7 +129,7 @@ async fn show(
     State(admin): SharedState,
     PathParams(id): PathParams<Name>,
 ) -> ApiResult<api::CaptureResponse> {
-    admin.run_on_capture(&id, CaptureCommand::Show(id.clone())).await.map(Json)
+    run_on_capture(&admin, &id, CaptureCommand::Show(id.clone())).await.map(Json)
 }
 
 async fn read(
@@ -136,7 +137,7 @@ async fn read(
     PathParams((id, request)): PathParams<(Name, String)>,
 ) -> ApiResult<api::CaptureResponse> {
     let request = refusals::parse_request(&request)?;
-    let response = admin.run_on_capture(&id, CaptureCommand::Read(id.clone(), request)).await?;
+    let response = run_on_capture(&admin, &id, CaptureCommand::Read(id.clone(), request)).await?;
     if !response.exchanges.is_empty() {
         let event = audit_event(AuditCategory::Read, "capture.read", &response.capture.spec)?;
         admin.audit.commit(event.with_target(&format!("{id} {request}"))).await?;
@@ -148,7 +149,7 @@ async fn stop(
     State(admin): SharedState,
     PathParams(id): PathParams<Name>,
 ) -> ApiResult<api::CaptureResponse> {
-    let response = admin.run_on_capture(&id, CaptureCommand::Stop(id.clone())).await?;
+    let response = run_on_capture(&admin, &id, CaptureCommand::Stop(id.clone())).await?;
     admin.audit.record(audit_event(AuditCategory::Change, "capture.stop", &response.capture.spec)?);
     Ok(Json(response))
 }
@@ -157,7 +158,7 @@ async fn delete(
     State(admin): SharedState,
     PathParams(id): PathParams<Name>,
 ) -> ApiResult<api::CaptureResponse> {
-    let response = admin.run_on_capture(&id, CaptureCommand::Delete(id.clone())).await?;
+    let response = run_on_capture(&admin, &id, CaptureCommand::Delete(id.clone())).await?;
     admin.audit.record(audit_event(AuditCategory::Change, "capture.delete", &response.capture.spec)?);
     Ok(Json(response))
 }
@@ -167,35 +168,34 @@ fn audit_event(category: AuditCategory, action: &str, spec: &CaptureSpec) -> Res
     Ok(super::audit::tenant_event(category, action, &spec.tenant)?.with_target(spec.id.as_str()))
 }
 
-impl AdminState {
-    async fn run_on_capture(
-        &self,
-        id: &Name,
-        command: CaptureCommand,
-    ) -> Result<api::CaptureResponse, AdminError> {
-        let _permit = self.begin_fan_out()?;
-        self.send_capture_command(&command).await.into_response(id.as_str())
-    }
+async fn run_on_capture(
+    admin: &AdminState,
+    id: &Name,
+    command: CaptureCommand,
+) -> Result<api::CaptureResponse, AdminError> {
+    let _permit = admin.queries.begin()?;
+    send_capture_command(admin, &command).await.into_response(id.as_str())
+}
 
-    /// Runs a command at this node, which relays requests to providers, and at all others.
-    async fn send_capture_command(&self, command: &CaptureCommand) -> NodeReplies {
-        let own = self.overview.links.endpoint().identity();
-        let mut all = NodeReplies::default();
-        let reply = self.overview.relay.egress().run_capture_command(command, &own.region);
-        let mut others = self.consensus.read(ReplicatedState::nodes);
-        others.retain(|node| node.role != Role::Central || node.name != own.node);
-        all.add(own.node, own.region, reply);
-        let mut replies = self.fan_out::<CaptureReply>(others, &exchange::CAPTURE, command, COMMAND_TIMEOUT);
-        while let Some((node, reply)) = replies.next().await {
-            match reply {
-                Some(reply) => all.add(node.name, node.region, reply),
-                None => all.unresponsive.push(node.name),
-            }
+/// Runs a command at this node, which relays requests to providers, and at all others.
+async fn send_capture_command(admin: &AdminState, command: &CaptureCommand) -> NodeReplies {
+    let own = admin.overview.links.endpoint().identity();
+    let mut all = NodeReplies::default();
+    let reply = admin.overview.relay.egress().run_capture_command(command, &own.region);
+    let mut others = admin.consensus.read(ReplicatedState::nodes);
+    others.retain(|node| node.role != Role::Central || node.name != own.node);
+    all.add(own.node, own.region, reply);
+    let mut replies =
+        admin.queries.fan_out::<CaptureReply>(others, &exchange::CAPTURE, command, COMMAND_TIMEOUT);
+    while let Some((node, reply)) = replies.next().await {
+        match reply {
+            Some(reply) => all.add(node.name, node.region, reply),
+            None => all.unresponsive.push(node.name),
         }
-        all.unresponsive.sort();
-        all.absent.sort();
-        all
     }
+    all.unresponsive.sort();
+    all.absent.sort();
+    all
 }
 
 impl NodeReplies {

@@ -1,13 +1,13 @@
 //! The admin API for browsers: the console's listener, its sessions, and the ways to begin one.
 
-mod issuer;
+pub(crate) mod issuer;
 mod listener;
 mod login;
 mod oidc;
 mod own_key;
 mod personal_keys;
 mod session;
-mod sign_in;
+pub(crate) mod sign_in;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -45,9 +45,9 @@ async fn read(
     PathParams(tenant): PathParams<TenantName>,
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::ContentLogResponse> {
-    admin.check_log_region(&admin.logged_tenant(&by, &tenant).await?)?;
+    check_log_region(&admin, &logged_tenant(&admin, &by, &tenant).await?)?;
     let query = parse_query(tenant, pairs, admin.host.wall())?;
-    let _permit = admin.begin_fan_out()?;
+    let _permit = admin.queries.begin()?;
     let target = query.request.map_or_else(|| query.tenant.to_string(), |request| request.to_string());
     admin
         .audit
@@ -56,7 +56,8 @@ async fn read(
     let mut page = PageMerger { limit: query.limit as usize, ..PageMerger::default() };
     // One more entry shows whether the page ends with a complete millisecond.
     let query = ContentLogQuery { limit: MAX_CONTENT_ENTRIES.min(query.limit + 1), ..query };
-    let silent = admin.query_edges(&EdgeQuery::ContentLog(query), |node, reply| page.add(node, reply)).await;
+    let silent =
+        admin.queries.query_edges(&EdgeQuery::ContentLog(query), |node, reply| page.add(node, reply)).await;
     Ok(Json(page.finish(silent)))
 }
 
@@ -65,8 +66,8 @@ async fn delete(
     Extension(by): ActorExtension,
     PathParams(tenant): PathParams<TenantName>,
 ) -> ApiResult<api::DeletedContentLog> {
-    admin.logged_tenant(&by, &tenant).await?;
-    let _permit = admin.begin_fan_out()?;
+    logged_tenant(&admin, &by, &tenant).await?;
+    let _permit = admin.queries.begin()?;
     admin
         .audit
         .commit(tenant_event(AuditCategory::Change, "content.delete", &tenant)?.with_target(tenant.as_str()))
@@ -74,7 +75,7 @@ async fn delete(
     let query = EdgeQuery::DeleteContentLog(tenant);
     let mut edges = Vec::new();
     let mut failed = Vec::new();
-    let deleting = admin.query_edges(&query, |node, reply: ContentReply| match reply.error {
+    let deleting = admin.queries.query_edges(&query, |node, reply: ContentReply| match reply.error {
         None => edges.push(node.name),
         Some(_why) => failed.push(node.name),
     });
@@ -87,30 +88,26 @@ async fn delete(
     Ok(Json(api::DeletedContentLog { edges }))
 }
 
-impl AdminState {
-    /// A tenant whose log the actor may read. Any other is reported like one that does not exist.
-    async fn logged_tenant(&self, by: &Actor, name: &TenantName) -> Result<Tenant, AdminError> {
-        let current = self.current().await?;
-        let tenant = current
-            .tenants
-            .get(name)
-            .filter(|_tenant| by.grants_in(&current).reach(ReadContent).includes(name));
-        tenant.cloned().ok_or_else(|| {
-            AdminError::not_found("no tenant has that name; `portolan config show tenants` lists them")
-        })
-    }
+/// A tenant whose log the actor may read. Any other is reported like one that does not exist.
+async fn logged_tenant(admin: &AdminState, by: &Actor, name: &TenantName) -> Result<Tenant, AdminError> {
+    let current = admin.changes.current().await?;
+    let tenant =
+        current.tenants.get(name).filter(|_tenant| by.grants_in(&current).reach(ReadContent).includes(name));
+    tenant.cloned().ok_or_else(|| {
+        AdminError::not_found("no tenant has that name; `portolan config show tenants` lists them")
+    })
+}
 
-    fn check_log_region(&self, tenant: &Tenant) -> Result<(), AdminError> {
-        let name = &tenant.name;
-        let own = self.overview.links.endpoint().identity().region;
-        match &tenant.policy.content_log {
-            None => Err(AdminError::conflict(format!("tenant {name} has no `content_log`"))),
-            Some(log) if log.regions.contains(&own) => Ok(()),
-            Some(log) => Err(AdminError::conflict(format!(
-                "the content log of {name} stays in {}, and this central node is in {own}; use --admin with a central node there",
-                log.regions.iter().cloned().collect::<Residency>()
-            ))),
-        }
+fn check_log_region(admin: &AdminState, tenant: &Tenant) -> Result<(), AdminError> {
+    let name = &tenant.name;
+    let own = admin.overview.links.endpoint().identity().region;
+    match &tenant.policy.content_log {
+        None => Err(AdminError::conflict(format!("tenant {name} has no `content_log`"))),
+        Some(log) if log.regions.contains(&own) => Ok(()),
+        Some(log) => Err(AdminError::conflict(format!(
+            "the content log of {name} stays in {}, and this central node is in {own}; use --admin with a central node there",
+            log.regions.iter().cloned().collect::<Residency>()
+        ))),
     }
 }
 

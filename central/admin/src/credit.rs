@@ -48,9 +48,9 @@ async fn declare_lost(
     JsonBody(request): JsonBody<api::LostEdgeRequest>,
 ) -> ApiResult<api::DecisionResponse> {
     let api::LostEdgeRequest { reason, refund, life, id } = request;
-    let done = admin
-        .declare_lost(&by, edge.clone(), life, refund, Justification { id, reason: reason.clone() })
-        .await;
+    let done =
+        decide_lost(&admin, &by, edge.clone(), life, refund, Justification { id, reason: reason.clone() })
+            .await;
     audit(&by, if refund { "refund lost edge" } else { "declare edge lost" }, &edge, &reason, &done);
     done.map(Json)
 }
@@ -72,7 +72,7 @@ async fn correct(
     if amount == Amount::ZERO {
         return Err(AdminError::bad_request("the amount of a correction must not be zero"));
     }
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     let user = match (user.as_deref(), catalog.budgets.get(&budget).map(|known| &known.scope)) {
         (Some(name), Some(BudgetScope::EachUser(tenant, Some(app)))) if app.as_str() == PERSONAL_APP => {
             Ok(Some(super::people::named_person(&catalog, tenant, name)?.user))
@@ -85,7 +85,7 @@ async fn correct(
         Some(user) => DecisionKind::CorrectUser { budget: of, user, window, amount, credit },
         None => DecisionKind::Correct { budget: of, window, amount, credit },
     };
-    let done = admin.decide(&by, what, Justification { id, reason: reason.clone() }).await;
+    let done = commit_decision(&admin, &by, what, Justification { id, reason: reason.clone() }).await;
     audit(&by, "correct budget", &budget, &reason, &done);
     done.map(Json)
 }
@@ -113,7 +113,7 @@ async fn refund_crash(
 ) -> ApiResult<api::DecisionResponse> {
     let api::CrashRefundRequest { reason, id } = request;
     let of = IncarnationId { edge: edge.clone(), incarnation: Incarnation(life) };
-    let done = admin.refund_crash(&by, of, Justification { id, reason: reason.clone() }).await;
+    let done = decide_refund(&admin, &by, of, Justification { id, reason: reason.clone() }).await;
     audit(&by, &format!("refund crash of life {life}"), &edge, &reason, &done);
     done.map(Json)
 }
@@ -152,102 +152,99 @@ fn audit(by: &Actor, action: &str, what: &Name, why: &str, done: &Result<api::De
     }
 }
 
-impl AdminState {
-    /// Declares an edge lost. Fails for an attached edge, which is still spending its credit.
-    async fn declare_lost(
-        &self,
-        by: &Actor,
-        edge: Name,
-        incarnation: Option<Incarnation>,
-        refund: bool,
-        id_and_reason: Justification,
-    ) -> Result<api::DecisionResponse, AdminError> {
-        self.consensus.read_index().await?;
-        let current = self.consensus.read(|state| {
-            let node = state.registry().edges.get(&edge)?;
-            Some(node.incarnation)
-        });
-        if incarnation.is_none() || incarnation == current {
-            let status = self.overview.status(&central_services::regions::EdgeReports::default()).await;
-            let at =
-                status.edges.iter().find(|row| row.name == edge).and_then(|row| row.attached_to.as_ref());
-            if let Some(central) = at {
-                return Err(AdminError::conflict(format!(
-                    "{edge} is attached to {central} and is still using its credit: stop it first, or name an earlier incarnation of \
-                     it with --life (see `portolan budgets leases`)"
-                )));
-            }
-        }
-        let kind = if !refund && self.consensus.read(|state| state.supports(base::Feature::Statements)) {
-            DecisionKind::Reserve((edge, incarnation))
-        } else {
-            DecisionKind::Lost { edge, incarnation, refund }
-        };
-        self.decide(by, kind, id_and_reason).await
-    }
-
-    async fn refund_crash(
-        &self,
-        by: &Actor,
-        of: IncarnationId,
-        id_and_reason: Justification,
-    ) -> Result<api::DecisionResponse, AdminError> {
-        self.consensus.read_index().await?;
-        if !self.consensus.read(|state| state.ledger().crashes().any(|crash| crash.of == of)) {
-            return Err(AdminError::not_found(format!(
-                "no crash of {} in incarnation {} is recorded; see `portolan budgets ledger crashes`. A crash from before \
-                 `portolan nodes level` reached 2 is refunded with `portolan budgets correct`",
-                of.edge, of.incarnation.0
+/// Declares an edge lost. Fails for an attached edge, which is still spending its credit.
+async fn decide_lost(
+    admin: &AdminState,
+    by: &Actor,
+    edge: Name,
+    incarnation: Option<Incarnation>,
+    refund: bool,
+    id_and_reason: Justification,
+) -> Result<api::DecisionResponse, AdminError> {
+    admin.consensus.read_index().await?;
+    let current = admin.consensus.read(|state| {
+        let node = state.registry().edges.get(&edge)?;
+        Some(node.incarnation)
+    });
+    if incarnation.is_none() || incarnation == current {
+        let status = admin.overview.status(&central_services::regions::EdgeReports::default()).await;
+        let at = status.edges.iter().find(|row| row.name == edge).and_then(|row| row.attached_to.as_ref());
+        if let Some(central) = at {
+            return Err(AdminError::conflict(format!(
+                "{edge} is attached to {central} and is still using its credit: stop it first, or name an earlier incarnation of \
+                 it with --life (see `portolan budgets leases`)"
             )));
         }
-        self.decide(by, DecisionKind::RefundCrash(of), id_and_reason).await
     }
+    let kind = if !refund && admin.consensus.read(|state| state.supports(base::Feature::Statements)) {
+        DecisionKind::Reserve((edge, incarnation))
+    } else {
+        DecisionKind::Lost { edge, incarnation, refund }
+    };
+    commit_decision(admin, by, kind, id_and_reason).await
+}
 
-    pub(super) async fn decide(
-        &self,
-        by: &Actor,
-        kind: DecisionKind,
-        Justification { id, reason }: Justification,
-    ) -> Result<api::DecisionResponse, AdminError> {
-        let (max_id_len, max_reason_len) = MAX_LENGTHS;
-        if reason.trim().is_empty() || reason.len() > max_reason_len || reason.chars().any(char::is_control) {
-            let why = format!(
-                "reason: must be one non-empty line of at most {max_reason_len} bytes without control characters"
-            );
-            return Err(AdminError::bad_request(why));
-        }
-        let id = id.unwrap_or_else(|| format!("{:032x}", self.host.random_u128()));
-        if id.is_empty() || id.len() > max_id_len || id.chars().any(char::is_control) {
-            let why = format!("id: must have 1 to {max_id_len} bytes without control characters");
-            return Err(AdminError::bad_request(why));
-        }
-        let decision = Decision { id, by: by.name.clone(), reason, kind };
-        let mut tried = None;
-        for _try in 0..MAX_ATTEMPTS {
-            match self.consensus.propose(Command::Decide(decision.clone())).await {
-                Ok(CommandReply::Decided(decided))
-                    if (&decided.decision.kind, &decided.decision.reason)
-                        == (&decision.kind.recorded(), &decision.reason) =>
-                {
-                    return Ok(self.consensus.read(|state| to_response(state.ledger(), &decided)));
-                }
-                Ok(CommandReply::Decided(_other)) => {
-                    return Err(AdminError::conflict(format!(
-                        "id {} was already used for a different decision or reason",
-                        decision.id
-                    )));
-                }
-                Ok(CommandReply::Refused(refusal)) => return Err(refusal.into()),
-                Ok(_another) => {
-                    return Err(AdminError::internal("the log returned a reply of an unexpected type"));
-                }
-                Err(error @ ProposeError::Unknown(_)) => tried = Some(error),
-                Err(error) => return Err(tried.unwrap_or(error).into()),
-            }
-        }
-        let why = format!("the outcome is unknown; retry with id {}", decision.id);
-        Err(AdminError::unknown(&why))
+async fn decide_refund(
+    admin: &AdminState,
+    by: &Actor,
+    of: IncarnationId,
+    id_and_reason: Justification,
+) -> Result<api::DecisionResponse, AdminError> {
+    admin.consensus.read_index().await?;
+    if !admin.consensus.read(|state| state.ledger().crashes().any(|crash| crash.of == of)) {
+        return Err(AdminError::not_found(format!(
+            "no crash of {} in incarnation {} is recorded; see `portolan budgets ledger crashes`. A crash from before \
+             `portolan nodes level` reached 2 is refunded with `portolan budgets correct`",
+            of.edge, of.incarnation.0
+        )));
     }
+    commit_decision(admin, by, DecisionKind::RefundCrash(of), id_and_reason).await
+}
+
+pub(super) async fn commit_decision(
+    admin: &AdminState,
+    by: &Actor,
+    kind: DecisionKind,
+    Justification { id, reason }: Justification,
+) -> Result<api::DecisionResponse, AdminError> {
+    let (max_id_len, max_reason_len) = MAX_LENGTHS;
+    if reason.trim().is_empty() || reason.len() > max_reason_len || reason.chars().any(char::is_control) {
+        let why = format!(
+            "reason: must be one non-empty line of at most {max_reason_len} bytes without control characters"
+        );
+        return Err(AdminError::bad_request(why));
+    }
+    let id = id.unwrap_or_else(|| format!("{:032x}", admin.host.random_u128()));
+    if id.is_empty() || id.len() > max_id_len || id.chars().any(char::is_control) {
+        let why = format!("id: must have 1 to {max_id_len} bytes without control characters");
+        return Err(AdminError::bad_request(why));
+    }
+    let decision = Decision { id, by: by.name.clone(), reason, kind };
+    let mut tried = None;
+    for _try in 0..MAX_ATTEMPTS {
+        match admin.consensus.propose(Command::Decide(decision.clone())).await {
+            Ok(CommandReply::Decided(decided))
+                if (&decided.decision.kind, &decided.decision.reason)
+                    == (&decision.kind.recorded(), &decision.reason) =>
+            {
+                return Ok(admin.consensus.read(|state| to_response(state.ledger(), &decided)));
+            }
+            Ok(CommandReply::Decided(_other)) => {
+                return Err(AdminError::conflict(format!(
+                    "id {} was already used for a different decision or reason",
+                    decision.id
+                )));
+            }
+            Ok(CommandReply::Refused(refusal)) => return Err(refusal.into()),
+            Ok(_another) => {
+                return Err(AdminError::internal("the log returned a reply of an unexpected type"));
+            }
+            Err(error @ ProposeError::Unknown(_)) => tried = Some(error),
+            Err(error) => return Err(tried.unwrap_or(error).into()),
+        }
+    }
+    let why = format!("the outcome is unknown; retry with id {}", decision.id);
+    Err(AdminError::unknown(&why))
 }
 
 fn to_response(ledger: &Ledger, decided: &ledger::DecisionRecord) -> api::DecisionResponse {

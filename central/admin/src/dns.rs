@@ -28,12 +28,16 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 async fn status(State(admin): SharedState) -> ApiResult<DnsResponse> {
-    let _permit = admin.begin_fan_out()?;
+    let _permit = admin.queries.begin()?;
     let mut response = DnsResponse::default();
     let mut reports = Reports::new();
     let query = EdgeQuery::Dns;
-    let mut replies =
-        admin.fan_out_unless_silent::<DnsReport>(admin.edge_nodes(), &EDGE_QUERY, &query, QUERY_TIMEOUT);
+    let mut replies = admin.queries.fan_out_unless_silent::<DnsReport>(
+        admin.queries.edge_nodes(),
+        &EDGE_QUERY,
+        &query,
+        QUERY_TIMEOUT,
+    );
     while let Some((node, reply)) = replies.next().await {
         match reply {
             Some(report) => drop(reports.insert(node, report)),

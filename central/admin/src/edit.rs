@@ -21,6 +21,9 @@ use super::http::extract::JsonBody;
 use super::http::routes::RouteTable;
 use super::propose::ChangeStep;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
+use crate::access::{authorized_removal, impose, visible_catalog};
+use crate::catalog::resolve_change;
+use crate::erasure::finish_deletion;
 
 /// Maximum number of names or fields in one request.
 const MAX_ITEMS: usize = 10_000;
@@ -39,7 +42,7 @@ async fn delete(
 ) -> ApiResult<ChangeResponse> {
     let what = summary(&request, &[]);
     request.note.get_or_insert_with(|| format!("delete {what}"));
-    let done = admin.delete_objects(&by, &request).await;
+    let done = delete_objects(&admin, &by, &request).await;
     if !request.dry_run {
         audit(&by, "delete", &what, &done);
     }
@@ -60,7 +63,7 @@ async fn set(
     let what = summary(&request, parsed.as_deref().unwrap_or_default());
     request.note.get_or_insert_with(|| format!("set {what}"));
     let done = match parsed {
-        Ok(assignments) => admin.set_fields(&by, &request, &assignments).await,
+        Ok(assignments) => set_fields(&admin, &by, &request, &assignments).await,
         Err(why) => Err(AdminError::unprocessable(why)),
     };
     if !request.dry_run {
@@ -85,113 +88,115 @@ fn ownership_note(catalog: &Catalog, id: &ObjectId) -> Option<String> {
     })
 }
 
-impl AdminState {
-    async fn delete_objects(&self, by: &Actor, request: &EditRequest) -> Result<ChangeResponse, AdminError> {
-        if !request.fields.is_empty() || !(1..=MAX_ITEMS).contains(&request.names.len()) {
-            return Err(AdminError::unprocessable(format!("give 1 to {MAX_ITEMS} names and no fields")));
-        }
-        // Edits take turns, so that they do not use up their attempts on conflicts with each other.
-        let _turn = self.large_files.lock().await;
-        let ids = &self.find_objects(by, request).await?;
-        let step = |current| async move {
-            let removal = self.removal(by, &current, ids).await?;
-            if !removal.faults.is_empty() {
-                let message = "nothing was deleted; delete or change the dependent objects first:";
-                return Err(AdminError::invalid(message, removal.faults));
-            }
-            self.edit_step(by, request, removal)
-        };
-        let done = self.commit_change(by, step).await?;
-        self.finish_deletion(&Vec::from_iter(ids.iter().cloned()), done).await
+async fn delete_objects(
+    admin: &AdminState,
+    by: &Actor,
+    request: &EditRequest,
+) -> Result<ChangeResponse, AdminError> {
+    if !request.fields.is_empty() || !(1..=MAX_ITEMS).contains(&request.names.len()) {
+        return Err(AdminError::unprocessable(format!("give 1 to {MAX_ITEMS} names and no fields")));
     }
+    // Edits take turns, so that they do not use up their attempts on conflicts with each other.
+    let _turn = admin.changes.lock_large_files().await;
+    let ids = &find_objects(admin, by, request).await?;
+    let step = |current| async move {
+        let removal = authorized_removal(admin, by, &current, ids).await?;
+        if !removal.faults.is_empty() {
+            let message = "nothing was deleted; delete or change the dependent objects first:";
+            return Err(AdminError::invalid(message, removal.faults));
+        }
+        edit_step(admin, by, request, removal)
+    };
+    let done = admin.changes.commit(by, step).await?;
+    finish_deletion(&admin.consensus, &Vec::from_iter(ids.iter().cloned()), done).await
+}
 
-    async fn set_fields(
-        &self,
-        by: &Actor,
-        request: &EditRequest,
-        assignments: &[Assignment],
-    ) -> Result<ChangeResponse, AdminError> {
-        let _turn = self.large_files.lock().await;
-        let ids = &self.find_objects(by, request).await?;
-        let step = |current: Arc<Catalog>| async move {
-            let visible = self.visible_catalog(by, &current).await?;
-            let files: Result<Vec<_>, String> =
-                ids.iter().map(|id| edit::edited_file(&visible, id, assignments)).collect();
-            let files = files.map_err(AdminError::unprocessable)?;
-            // Files that omit `paused` keep it.
-            let is_kept = assignments.iter().all(|assignment| assignment.path() == "paused");
-            let overwritten: Vec<_> = ids.iter().filter(|_id| !is_kept).cloned().collect();
-            self.edited_step(by, request, &current, files, &overwritten).await
-        };
-        let mut done = self.commit_change(by, step).await?;
-        if let Some(id) = ids.first().filter(|_id| !request.dry_run) {
-            let paths: Vec<_> = assignments.iter().map(Assignment::path).collect();
-            done.text.insert_str(0, &self.impose(by, id, &paths).await?.unwrap_or_default());
-        }
-        Ok(done)
+async fn set_fields(
+    admin: &AdminState,
+    by: &Actor,
+    request: &EditRequest,
+    assignments: &[Assignment],
+) -> Result<ChangeResponse, AdminError> {
+    let _turn = admin.changes.lock_large_files().await;
+    let ids = &find_objects(admin, by, request).await?;
+    let step = |current: Arc<Catalog>| async move {
+        let visible = visible_catalog(admin, by, &current).await?;
+        let files: Result<Vec<_>, String> =
+            ids.iter().map(|id| edit::edited_file(&visible, id, assignments)).collect();
+        let files = files.map_err(AdminError::unprocessable)?;
+        // Files that omit `paused` keep it.
+        let is_kept = assignments.iter().all(|assignment| assignment.path() == "paused");
+        let overwritten: Vec<_> = ids.iter().filter(|_id| !is_kept).cloned().collect();
+        edited_step(admin, by, request, &current, files, &overwritten).await
+    };
+    let mut done = admin.changes.commit(by, step).await?;
+    if let Some(id) = ids.first().filter(|_id| !request.dry_run) {
+        let paths: Vec<_> = assignments.iter().map(Assignment::path).collect();
+        done.text.insert_str(0, &impose(admin, by, id, &paths).await?.unwrap_or_default());
     }
+    Ok(done)
+}
 
-    /// Plans generated files, with a warning for those of the `overwritten` objects that the operator's files own.
-    pub(super) async fn edited_step(
-        &self,
-        by: &Actor,
-        request: &EditRequest,
-        current: &Arc<Catalog>,
-        files: Vec<SourceFile>,
-        overwritten: &[ObjectId],
-    ) -> Result<ChangeStep, AdminError> {
-        let secrets = ResolvedSecrets::default();
-        let apply = Arc::new(ApplyRequest { files, prune: false, note: String::new(), base: None, secrets });
-        match self.resolved(by, &apply, current).await? {
-            Ok(mut resolved) if resolved.faults.is_empty() => {
-                resolved
-                    .plan
-                    .notes
-                    .extend(overwritten.iter().filter_map(|id| ownership_note(&resolved.next, id)));
-                self.edit_step(by, request, resolved)
-            }
-            Ok(ResolvedChange { faults, .. }) | Err(faults) => {
-                let faults: Vec<SettingError> = faults.into_iter().map(edit::without_position).collect();
-                Err(AdminError::invalid("nothing was changed:", faults))
-            }
+/// Plans generated files, with a warning for those of the `overwritten` objects that the operator's files own.
+pub(super) async fn edited_step(
+    admin: &AdminState,
+    by: &Actor,
+    request: &EditRequest,
+    current: &Arc<Catalog>,
+    files: Vec<SourceFile>,
+    overwritten: &[ObjectId],
+) -> Result<ChangeStep, AdminError> {
+    let secrets = ResolvedSecrets::default();
+    let apply = Arc::new(ApplyRequest { files, prune: false, note: String::new(), base: None, secrets });
+    match resolve_change(admin, by, &apply, current).await? {
+        Ok(mut resolved) if resolved.faults.is_empty() => {
+            resolved
+                .plan
+                .notes
+                .extend(overwritten.iter().filter_map(|id| ownership_note(&resolved.next, id)));
+            edit_step(admin, by, request, resolved)
+        }
+        Ok(ResolvedChange { faults, .. }) | Err(faults) => {
+            let faults: Vec<SettingError> = faults.into_iter().map(edit::without_position).collect();
+            Err(AdminError::invalid("nothing was changed:", faults))
         }
     }
+}
 
-    async fn find_objects(
-        &self,
-        by: &Actor,
-        request: &EditRequest,
-    ) -> Result<BTreeSet<ObjectId>, AdminError> {
-        let visible = self.visible_catalog(by, &self.current().await?).await?;
-        let kind = request.kind.clone();
-        let names = request.names.clone();
-        self.compute(move || edit::find(&visible, &kind, &names)).await?.map_err(|error| match error {
-            LookupError::Invalid(why) => AdminError::unprocessable(why),
-            LookupError::NotFound(why) => AdminError::not_found(why),
-        })
-    }
+async fn find_objects(
+    admin: &AdminState,
+    by: &Actor,
+    request: &EditRequest,
+) -> Result<BTreeSet<ObjectId>, AdminError> {
+    let visible = visible_catalog(admin, by, &admin.changes.current().await?).await?;
+    let kind = request.kind.clone();
+    let names = request.names.clone();
+    admin.compute(move || edit::find(&visible, &kind, &names)).await?.map_err(|error| match error {
+        LookupError::Invalid(why) => AdminError::unprocessable(why),
+        LookupError::NotFound(why) => AdminError::not_found(why),
+    })
+}
 
-    /// Turns a valid change into a proposal, unless it is empty or a dry run.
-    fn edit_step(
-        &self,
-        by: &Actor,
-        request: &EditRequest,
-        ResolvedChange { plan, changes, .. }: ResolvedChange,
-    ) -> Result<ChangeStep, AdminError> {
-        if plan.is_empty() {
-            return Ok(ChangeStep::Unchanged(plan.to_string()));
-        }
-        if let Some(base) = request.base.filter(|base| self.is_outdated(*base, plan.base)) {
-            let message = format!("planned on epoch {base}, but the current epoch is {}", plan.base);
-            return Err(AdminError::conflict(message));
-        }
-        let note = request.note.clone().unwrap_or_default();
-        let change =
-            CatalogChange { base: plan.base, changes, credentials: Vec::new(), by: by.name.clone(), note };
-        Ok(if request.dry_run {
-            ChangeStep::Unchanged(plan.to_string())
-        } else {
-            ChangeStep::Propose(Command::ChangeCatalog(change), plan.to_string())
-        })
+/// Turns a valid change into a proposal, unless it is empty or a dry run.
+fn edit_step(
+    admin: &AdminState,
+    by: &Actor,
+    request: &EditRequest,
+    ResolvedChange { plan, changes, .. }: ResolvedChange,
+) -> Result<ChangeStep, AdminError> {
+    if plan.is_empty() {
+        return Ok(ChangeStep::Unchanged(plan.to_string()));
     }
+    if let Some(base) = request.base.filter(|base| admin.changes.is_outdated(*base, plan.base)) {
+        let message = format!("planned on epoch {base}, but the current epoch is {}", plan.base);
+        return Err(AdminError::conflict(message));
+    }
+    let note = request.note.clone().unwrap_or_default();
+    let change =
+        CatalogChange { base: plan.base, changes, credentials: Vec::new(), by: by.name.clone(), note };
+    Ok(if request.dry_run {
+        ChangeStep::Unchanged(plan.to_string())
+    } else {
+        ChangeStep::Propose(Command::ChangeCatalog(change), plan.to_string())
+    })
 }

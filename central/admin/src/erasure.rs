@@ -4,6 +4,7 @@ use axum::Extension;
 use axum::extract::State;
 use base::{Feature, TenantName};
 use central_api::{ChangeResponse, routes};
+use central_consensus::Consensus;
 use central_core::access::Permission::Administer;
 use central_core::tenants::retention::Erasure;
 use central_core::{Command, ReplicatedState};
@@ -14,7 +15,7 @@ use super::http::error::AdminError;
 use super::http::extract::PathParams;
 use super::http::routes::RouteTable;
 use super::members::audit;
-use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
+use super::{ActorExtension, ApiResult, Json, SharedState};
 
 pub(super) fn routes(table: &mut RouteTable) {
     table.add(routes::ERASE_RETAINED_CONTENT, erase, Administer).status(StatusCode::CONFLICT);
@@ -25,61 +26,59 @@ async fn erase(
     Extension(by): ActorExtension,
     PathParams(tenant): PathParams<TenantName>,
 ) -> ApiResult<ChangeResponse> {
-    let done = admin.erase_tenant(&tenant).await;
+    let done = erase_tenant(&admin.consensus, &tenant).await;
     audit(&by, "erase tenant", tenant.as_str(), &done);
     done.map(Json)
 }
 
-impl AdminState {
-    /// Makes the deletion of `ids`, which `done` reports, final.
-    pub(super) async fn finish_deletion(
-        &self,
-        ids: &[ObjectId],
-        mut done: ChangeResponse,
-    ) -> Result<ChangeResponse, AdminError> {
-        let is_tenant = ids.iter().any(|id| matches!(id, ObjectId::Tenant(_)));
-        if !done.changed || !(is_tenant || ids.iter().any(|id| matches!(id, ObjectId::App(..)))) {
-            return Ok(done);
-        }
-        if self.consensus.read(|state| state.supports(Feature::ObjectRetention)) {
-            let erasure = Command::Erase(Erasure::Deletion(done.epoch));
-            self.consensus.propose(erasure).await.map_err(|error| {
-                AdminError::unknown(&format!(
-                    "it is deleted, but its content may be kept ({error}); `portolan tenants erase` erases a tenant's"
-                ))
-            })?;
-        } else if is_tenant {
-            let note = Feature::ObjectRetention.upgrade_message("erasing its content");
-            done.text.insert_str(0, &format!("! {note}\n"));
-        }
-        Ok(done)
+/// Makes the deletion of `ids`, which `done` reports, final.
+pub(super) async fn finish_deletion(
+    consensus: &Consensus,
+    ids: &[ObjectId],
+    mut done: ChangeResponse,
+) -> Result<ChangeResponse, AdminError> {
+    let is_tenant = ids.iter().any(|id| matches!(id, ObjectId::Tenant(_)));
+    if !done.changed || !(is_tenant || ids.iter().any(|id| matches!(id, ObjectId::App(..)))) {
+        return Ok(done);
     }
+    if consensus.read(|state| state.supports(Feature::ObjectRetention)) {
+        let erasure = Command::Erase(Erasure::Deletion(done.epoch));
+        consensus.propose(erasure).await.map_err(|error| {
+            AdminError::unknown(&format!(
+                "it is deleted, but its content may be kept ({error}); `portolan tenants erase` erases a tenant's"
+            ))
+        })?;
+    } else if is_tenant {
+        let note = Feature::ObjectRetention.upgrade_message("erasing its content");
+        done.text.insert_str(0, &format!("! {note}\n"));
+    }
+    Ok(done)
+}
 
-    async fn erase_tenant(&self, name: &TenantName) -> Result<ChangeResponse, AdminError> {
-        self.consensus.read_index_for_change().await?;
-        if !self.consensus.read(|state| state.supports(Feature::ObjectRetention)) {
-            return Err(AdminError::conflict(Feature::ObjectRetention.upgrade_message("erasing content")));
-        }
-        let is_known = self.consensus.read(|state| {
-            state.catalog().tenants.contains_key(name) || state.used_names().has_ended(&name.clone().into())
-        });
-        if !is_known {
-            return Err(AdminError::not_found(format!(
-                "no tenant has or had the name {name}; check its spelling"
-            )));
-        }
-        let changed = self.consensus.read(|state| state.retention().has_tenant(name));
-        let text = if changed {
-            self.consensus.propose(Command::Erase(Erasure::Tenant(name.clone()))).await?;
-            format!(
-                "edges erase the content of former tenants named {name}, and what a present one's settings exclude; a stopped \
-                 edge does so when it returns"
-            )
-        } else {
-            format!(
-                "no content of {name} is in its grace period; `portolan tenants delete` erases a present tenant's"
-            )
-        };
-        Ok(ChangeResponse { epoch: self.consensus.read(ReplicatedState::epoch), changed, text })
+async fn erase_tenant(consensus: &Consensus, name: &TenantName) -> Result<ChangeResponse, AdminError> {
+    consensus.read_index_for_change().await?;
+    if !consensus.read(|state| state.supports(Feature::ObjectRetention)) {
+        return Err(AdminError::conflict(Feature::ObjectRetention.upgrade_message("erasing content")));
     }
+    let is_known = consensus.read(|state| {
+        state.catalog().tenants.contains_key(name) || state.used_names().has_ended(&name.clone().into())
+    });
+    if !is_known {
+        return Err(AdminError::not_found(format!(
+            "no tenant has or had the name {name}; check its spelling"
+        )));
+    }
+    let changed = consensus.read(|state| state.retention().has_tenant(name));
+    let text = if changed {
+        consensus.propose(Command::Erase(Erasure::Tenant(name.clone()))).await?;
+        format!(
+            "edges erase the content of former tenants named {name}, and what a present one's settings exclude; a stopped \
+             edge does so when it returns"
+        )
+    } else {
+        format!(
+            "no content of {name} is in its grace period; `portolan tenants delete` erases a present tenant's"
+        )
+    };
+    Ok(ChangeResponse { epoch: consensus.read(ReplicatedState::epoch), changed, text })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base::{Feature, Name, RegionName, Role};
 use central_api::RemovalRequest;
+use central_consensus::Consensus;
 use central_core::removal::{MemberStep, NodeSet, ObjectMove, Removal, RemovalCommand};
 use central_core::{Command, CommandReply};
 use futures_util::StreamExt as _;
@@ -24,178 +25,175 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const MOVE_TIMEOUT: Duration = Duration::from_secs(18);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-impl AdminState {
-    /// The move with which the removal of `nodes` begins. `leaving` also has the nodes of other removals.
-    pub(super) async fn plan_move(
-        &self,
-        request: &RemovalRequest,
-        nodes: &NodeSet,
-        leaving: &NodeSet,
-    ) -> Result<Option<ObjectMove>, String> {
-        let edges = self.consensus.read(|state| holders(state, nodes));
-        if request.region.is_none() || edges.is_empty() {
-            return Ok(None);
-        }
-        let is_supported = self.consensus.read(|state| state.supports(Feature::ObjectRetention));
-        if request.force {
-            return Ok(is_supported.then_some(ObjectMove::Forced));
-        }
-        let checked = if is_supported {
-            self.check_move(edges.into_keys().collect(), leaving).await
-        } else {
-            Err(Feature::ObjectRetention.upgrade_message("moving the region's stored objects"))
-        };
-        checked
-            .map(|()| Some(ObjectMove::Required))
-            .map_err(|why| format!("{why}, or give them up with --force"))
+/// The move with which the removal of `nodes` begins. `leaving` also has the nodes of other removals.
+pub(super) async fn plan_move(
+    admin: &AdminState,
+    request: &RemovalRequest,
+    nodes: &NodeSet,
+    leaving: &NodeSet,
+) -> Result<Option<ObjectMove>, String> {
+    let edges = admin.consensus.read(|state| holders(state, nodes));
+    if request.region.is_none() || edges.is_empty() {
+        return Ok(None);
     }
-
-    /// Lets a removal that has begun give up the objects that cannot move.
-    pub(super) async fn force_move(&self, target: &str) -> Result<(), AdminError> {
-        let objects = self.consensus.read(|state| state.registry().removals.get(target)?.objects);
-        if objects == Some(ObjectMove::Required) {
-            self.consensus.propose(set_move(target, Some(ObjectMove::Forced))).await?;
-        }
-        Ok(())
+    let is_supported = admin.consensus.read(|state| state.supports(Feature::ObjectRetention));
+    if request.force {
+        return Ok(is_supported.then_some(ObjectMove::Forced));
     }
+    let checked = if is_supported {
+        check_move(admin, edges.into_keys().collect(), leaving).await
+    } else {
+        Err(Feature::ObjectRetention.upgrade_message("moving the region's stored objects"))
+    };
+    checked.map(|()| Some(ObjectMove::Required)).map_err(|why| format!("{why}, or give them up with --force"))
+}
 
-    /// Removes a member's whole machine, if its edge runs and has stored objects, which move first. Returns whether it did.
-    pub(super) async fn remove_with_objects(&self, member: &Name) -> Result<bool, AdminError> {
-        let Some(machine) = machine_of_node(member, Role::Central) else { return Ok(false) };
-        let target = format!("machine {machine}");
-        let pending = || self.consensus.read(|state| state.registry().removals.get(&target).cloned());
-        let is_member = || {
-            self.consensus.read(|state| state.registry().members.values().any(|node| node.name == *member))
-        };
-        if pending().is_none() && !Box::pin(self.begin_machine_move(&machine, &target)).await? {
+/// Lets a removal that has begun give up the objects that cannot move.
+pub(super) async fn force_move(consensus: &Consensus, target: &str) -> Result<(), AdminError> {
+    let objects = consensus.read(|state| state.registry().removals.get(target)?.objects);
+    if objects == Some(ObjectMove::Required) {
+        consensus.propose(set_move(target, Some(ObjectMove::Forced))).await?;
+    }
+    Ok(())
+}
+
+/// Removes a member's whole machine, if its edge runs and has stored objects, which move first. Returns whether it did.
+pub(super) async fn remove_with_objects(admin: &AdminState, member: &Name) -> Result<bool, AdminError> {
+    let Some(machine) = machine_of_node(member, Role::Central) else { return Ok(false) };
+    let target = format!("machine {machine}");
+    let pending = || admin.consensus.read(|state| state.registry().removals.get(&target).cloned());
+    let is_member =
+        || admin.consensus.read(|state| state.registry().members.values().any(|node| node.name == *member));
+    if pending().is_none() && !Box::pin(begin_machine_move(admin, &machine, &target)).await? {
+        return Ok(false);
+    }
+    let deadline = admin.host.now() + MOVE_TIMEOUT;
+    while is_member() && admin.host.now() < deadline {
+        admin.host.sleep(POLL_INTERVAL).await;
+    }
+    let removal = pending();
+    if !is_member() {
+        return Ok(true);
+    }
+    let removal =
+        removal.ok_or_else(|| AdminError::conflict(format!("the removal of {target} was cancelled")))?;
+    let why = obstacle(&admin.overview, &removal)
+        .await
+        .unwrap_or_else(|| "its stored objects move first".to_owned());
+    Err(AdminError::conflict(format!(
+        "{target} is not removed yet: {why}. Central continues; repeat the command to follow it, cancel it with \
+         `portolan regions resume`, or give the objects up with `portolan nodes revoke {}`",
+        removal.running_edges.first().map_or("EDGE", Name::as_str)
+    )))
+}
+
+/// Refuses to delete an edge that still runs, which would revoke it without moving its objects.
+pub(super) async fn require_stopped(admin: &AdminState, edge: &Name) -> Result<(), AdminError> {
+    if free_space(admin, |name| name == edge).await.is_empty() {
+        return Ok(());
+    }
+    Err(AdminError::conflict(format!(
+        "{edge} is running; stop it first, so that it hands its stored objects over"
+    )))
+}
+
+async fn begin_machine_move(admin: &AdminState, machine: &Name, target: &str) -> Result<bool, AdminError> {
+    let (nodes, mut leaving, is_machine) = admin.consensus.read(|state| {
+        let others = state.registry().removals.values().flat_map(|other| other.nodes.clone());
+        (
+            state.machine_nodes(machine),
+            others.collect::<NodeSet>(),
+            state.sources().machines.contains(machine),
+        )
+    });
+    let edges = admin.consensus.read(|state| holders(state, &nodes));
+    let Some((_name, Some(edge))) = edges.into_iter().next().filter(|_edge| is_machine) else {
+        return Ok(false);
+    };
+    let running_edges = BTreeSet::from([edge.name.clone()]);
+    let home = edge.region.clone();
+    let refused = |why: String| {
+        refusal(&format!(
+            "{why}, or stop the machine first, which leaves what cannot move in its data directory"
+        ))
+    };
+    let query = EdgeQuery::Holdings(ObjectPlace::Disk);
+    let mut replies = admin.queries.fan_out_unless_silent::<Result<Vec<Holding>, String>>(
+        vec![edge],
+        &EDGE_QUERY,
+        &query,
+        QUERY_TIMEOUT,
+    );
+    let Some((edge, holdings)) = replies.next().await else { return Ok(false) };
+    let Some(holdings) = holdings else {
+        // A machine that is down must remain removable.
+        if admin.live.silent_edges().contains(&edge.name) {
             return Ok(false);
         }
-        let deadline = self.host.now() + MOVE_TIMEOUT;
-        while is_member() && self.host.now() < deadline {
-            self.host.sleep(POLL_INTERVAL).await;
-        }
-        let removal = pending();
-        if !is_member() {
-            return Ok(true);
-        }
-        let removal =
-            removal.ok_or_else(|| AdminError::conflict(format!("the removal of {target} was cancelled")))?;
-        let why = obstacle(&self.overview, &removal)
-            .await
-            .unwrap_or_else(|| "its stored objects move first".to_owned());
-        Err(AdminError::conflict(format!(
-            "{target} is not removed yet: {why}. Central continues; repeat the command to follow it, cancel it with \
-             `portolan regions resume`, or give the objects up with `portolan nodes revoke {}`",
-            removal.running_edges.first().map_or("EDGE", Name::as_str)
-        )))
+        return Err(refused("its edge has not listed its stored objects; repeat the command".to_owned()));
+    };
+    let holdings = holdings.map_err(refused)?;
+    leaving.extend(nodes.clone());
+    if holdings.is_empty() || member_step(&admin.overview.members().await, &leaving) == MemberStep::Blocked {
+        return Ok(false);
     }
+    check_space(admin, holdings, Some(&home), &leaving).await.map_err(refused)?;
+    let objects = Some(ObjectMove::Required);
+    let removal = Removal { nodes, running_edges, region: None, drained_at: admin.consensus.wall(), objects };
+    let begin = Command::Removal(Box::new(RemovalCommand::Begin(target.to_owned(), removal)));
+    match admin.consensus.propose(begin).await? {
+        CommandReply::Refused(why) => Err(why.into()),
+        _done => Ok(true),
+    }
+}
 
-    /// Refuses to delete an edge that still runs, which would revoke it without moving its objects.
-    pub(super) async fn require_stopped(&self, edge: &Name) -> Result<(), AdminError> {
-        if self.free_space(|name| name == edge).await.is_empty() {
-            return Ok(());
-        }
-        Err(AdminError::conflict(format!(
-            "{edge} is running; stop it first, so that it hands its stored objects over"
-        )))
+async fn check_move(admin: &AdminState, mut silent: BTreeSet<Name>, leaving: &NodeSet) -> Result<(), String> {
+    let mut senders = admin.queries.edge_nodes();
+    senders.retain(|edge| silent.contains(&edge.name));
+    // One edge reports the bucket, so that its objects count once.
+    let first = Vec::from_iter(senders.pop());
+    let ask = |edges, place| {
+        let query = EdgeQuery::Holdings(place);
+        admin.queries.fan_out::<Result<Vec<Holding>, String>>(edges, &EDGE_QUERY, &query, QUERY_TIMEOUT)
+    };
+    let mut replies = ask(senders, ObjectPlace::Disk).chain(ask(first, ObjectPlace::Bucket));
+    let mut holdings = Vec::new();
+    while let Some((edge, reply)) = replies.next().await {
+        let Some(reply) = reply else { continue };
+        let name = edge.name;
+        holdings.extend(reply.map_err(|why| format!("{name}: {why}"))?);
+        silent.remove(&name);
     }
+    if let Some(name) = silent.first() {
+        return Err(format!("{name} does not answer, and may have stored objects; start it"));
+    }
+    check_space(admin, holdings, None, leaving).await
+}
 
-    async fn begin_machine_move(&self, machine: &Name, target: &str) -> Result<bool, AdminError> {
-        let (nodes, mut leaving, is_machine) = self.consensus.read(|state| {
-            let others = state.registry().removals.values().flat_map(|other| other.nodes.clone());
-            (
-                state.machine_nodes(machine),
-                others.collect::<NodeSet>(),
-                state.sources().machines.contains(machine),
-            )
-        });
-        let edges = self.consensus.read(|state| holders(state, &nodes));
-        let Some((_name, Some(edge))) = edges.into_iter().next().filter(|_edge| is_machine) else {
-            return Ok(false);
-        };
-        let running_edges = BTreeSet::from([edge.name.clone()]);
-        let home = edge.region.clone();
-        let refused = |why: String| {
-            refusal(&format!(
-                "{why}, or stop the machine first, which leaves what cannot move in its data directory"
-            ))
-        };
-        let query = EdgeQuery::Holdings(ObjectPlace::Disk);
-        let mut replies = self.fan_out_unless_silent::<Result<Vec<Holding>, String>>(
-            vec![edge],
-            &EDGE_QUERY,
-            &query,
-            QUERY_TIMEOUT,
-        );
-        let Some((edge, holdings)) = replies.next().await else { return Ok(false) };
-        let Some(holdings) = holdings else {
-            // A machine that is down must remain removable.
-            if self.live.silent_edges().contains(&edge.name) {
-                return Ok(false);
-            }
-            return Err(refused("its edge has not listed its stored objects; repeat the command".to_owned()));
-        };
-        let holdings = holdings.map_err(refused)?;
-        leaving.extend(nodes.clone());
-        if holdings.is_empty() || member_step(&self.overview.members().await, &leaving) == MemberStep::Blocked
-        {
-            return Ok(false);
-        }
-        self.check_space(holdings, Some(&home), &leaving).await.map_err(refused)?;
-        let objects = Some(ObjectMove::Required);
-        let removal =
-            Removal { nodes, running_edges, region: None, drained_at: self.consensus.wall(), objects };
-        let begin = Command::Removal(Box::new(RemovalCommand::Begin(target.to_owned(), removal)));
-        match self.consensus.propose(begin).await? {
-            CommandReply::Refused(why) => Err(why.into()),
-            _done => Ok(true),
-        }
-    }
+/// Fails unless the holdings fit into the edges that stay. Any may go to an edge of their `home`.
+async fn check_space(
+    admin: &AdminState,
+    mut holdings: Vec<Holding>,
+    home: Option<&RegionName>,
+    leaving: &NodeSet,
+) -> Result<(), String> {
+    let free = free_space(admin, |name| !leaving.contains(&(Role::Edge, name.clone()))).await;
+    place(&mut holdings, home, &free, ("files", |bytes| bytes.files))?;
+    place(&mut holdings, home, &free, ("responses", |bytes| bytes.responses))
+}
 
-    async fn check_move(&self, mut silent: BTreeSet<Name>, leaving: &NodeSet) -> Result<(), String> {
-        let mut senders = self.edge_nodes();
-        senders.retain(|edge| silent.contains(&edge.name));
-        // One edge reports the bucket, so that its objects count once.
-        let first = Vec::from_iter(senders.pop());
-        let ask = |edges, place| {
-            let query = EdgeQuery::Holdings(place);
-            self.fan_out::<Result<Vec<Holding>, String>>(edges, &EDGE_QUERY, &query, QUERY_TIMEOUT)
-        };
-        let mut replies = ask(senders, ObjectPlace::Disk).chain(ask(first, ObjectPlace::Bucket));
-        let mut holdings = Vec::new();
-        while let Some((edge, reply)) = replies.next().await {
-            let Some(reply) = reply else { continue };
-            let name = edge.name;
-            holdings.extend(reply.map_err(|why| format!("{name}: {why}"))?);
-            silent.remove(&name);
-        }
-        if let Some(name) = silent.first() {
-            return Err(format!("{name} does not answer, and may have stored objects; start it"));
-        }
-        self.check_space(holdings, None, leaving).await
-    }
-
-    /// Fails unless the holdings fit into the edges that stay. Any may go to an edge of their `home`.
-    async fn check_space(
-        &self,
-        mut holdings: Vec<Holding>,
-        home: Option<&RegionName>,
-        leaving: &NodeSet,
-    ) -> Result<(), String> {
-        let free = self.free_space(|name| !leaving.contains(&(Role::Edge, name.clone()))).await;
-        place(&mut holdings, home, &free, ("files", |bytes| bytes.files))?;
-        place(&mut holdings, home, &free, ("responses", |bytes| bytes.responses))
-    }
-
-    /// The region of each selected edge that answers, and the bytes that it takes.
-    async fn free_space(&self, is_selected: impl Fn(&Name) -> bool) -> Vec<(RegionName, ObjectBytes)> {
-        let mut edges = self.edge_nodes();
-        edges.retain(|edge| is_selected(&edge.name));
-        let query = EdgeQuery::FreeSpace;
-        let replies = self.fan_out_unless_silent::<ObjectBytes>(edges, &EDGE_QUERY, &query, QUERY_TIMEOUT);
-        let replies: Vec<_> = replies.collect().await;
-        replies.into_iter().filter_map(|(edge, free)| Some((edge.region, free?))).collect()
-    }
+/// The region of each selected edge that answers, and the bytes that it takes.
+async fn free_space(
+    admin: &AdminState,
+    is_selected: impl Fn(&Name) -> bool,
+) -> Vec<(RegionName, ObjectBytes)> {
+    let mut edges = admin.queries.edge_nodes();
+    edges.retain(|edge| is_selected(&edge.name));
+    let query = EdgeQuery::FreeSpace;
+    let replies =
+        admin.queries.fan_out_unless_silent::<ObjectBytes>(edges, &EDGE_QUERY, &query, QUERY_TIMEOUT);
+    let replies: Vec<_> = replies.collect().await;
+    replies.into_iter().filter_map(|(edge, free)| Some((edge.region, free?))).collect()
 }
 
 /// Fits one `kind` of the holdings into the `free` bytes, those with the fewest regions first.

@@ -1,33 +1,48 @@
 //! Sends one JSON query to several nodes at once, for the data that only they keep.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Name, Role};
+use central_consensus::Consensus;
 use central_core::ReplicatedState;
+use central_monitor::live::LiveView;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use mesh::MeshError;
+use mesh::{MeshError, PeerLinks};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use wire::control::NodeAddr;
 use wire::edge_query::EdgeQuery;
 use wire::exchange::{EDGE_QUERY, JsonExchange};
 
-use super::AdminState;
 use super::http::error::AdminError;
 
 /// The most admin requests that query other nodes at the same time.
-pub const MAX_FAN_OUTS: usize = 32;
+const MAX_FAN_OUTS: usize = 32;
 /// The most nodes that one of them queries at the same time.
 const MAX_CONCURRENT_NODES: usize = 64;
 /// The time for an edge to answer an [`EdgeQuery`], for which it may wait five seconds for an MCP server.
 const EDGE_QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 
-impl AdminState {
+/// Queries other nodes on behalf of admin requests, and limits how many do so at once.
+#[derive(Debug)]
+pub struct NodeQueries {
+    consensus: Consensus,
+    links: PeerLinks,
+    live: Arc<LiveView>,
+    permits: Semaphore,
+}
+
+impl NodeQueries {
+    pub const fn new(consensus: Consensus, links: PeerLinks, live: Arc<LiveView>) -> Self {
+        Self { consensus, links, live, permits: Semaphore::const_new(MAX_FAN_OUTS) }
+    }
+
     /// Admits an admin request that queries other nodes.
-    pub(super) fn begin_fan_out(&self) -> Result<SemaphorePermit<'_>, AdminError> {
-        self.fan_outs.try_acquire().map_err(|_full| {
+    pub(super) fn begin(&self) -> Result<SemaphorePermit<'_>, AdminError> {
+        self.permits.try_acquire().map_err(|_full| {
             let why = format!("this node already runs {MAX_FAN_OUTS} searches; try again shortly");
             AdminError::rate_limited(why).with_retry_after(1)
         })
@@ -53,7 +68,7 @@ impl AdminState {
         let queries = stream::iter(nodes).map(move |node| {
             let json = json.clone();
             async move {
-                let reply = match self.overview.links.request(&node, exchange, &json, timeout).await {
+                let reply = match self.links.request(&node, exchange, &json, timeout).await {
                     Ok(reply) => serde_json::from_str::<R>(&reply).ok(),
                     Err(MeshError::TimedOut) => None,
                     Err(error) => {

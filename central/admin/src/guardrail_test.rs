@@ -30,7 +30,7 @@ async fn test_text(
     State(admin): SharedState,
     JsonBody(request): JsonBody<GuardrailTestRequest>,
 ) -> ApiResult<GuardrailTestResponse> {
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     admin.compute(move || evaluate(&catalog, request)).await?.map(Json)
 }
 

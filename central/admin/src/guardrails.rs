@@ -19,15 +19,16 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 async fn results(State(admin): SharedState) -> ApiResult<api::GuardrailsResponse> {
-    let _permit = admin.begin_fan_out()?;
+    let _permit = admin.queries.begin()?;
     let mut sums = zero_counts(&admin.consensus.read(ReplicatedState::shared_catalog));
-    let querying = admin.query_edges(&EdgeQuery::Guardrails, |_node, counts: Vec<GuardrailCounts>| {
-        for more in counts {
-            if let Some(sum) = sums.get_mut(&(more.guardrail.clone(), more.stage.clone())) {
-                add(sum, more);
+    let querying =
+        admin.queries.query_edges(&EdgeQuery::Guardrails, |_node, counts: Vec<GuardrailCounts>| {
+            for more in counts {
+                if let Some(sum) = sums.get_mut(&(more.guardrail.clone(), more.stage.clone())) {
+                    add(sum, more);
+                }
             }
-        }
-    });
+        });
     let unresponsive = querying.await;
     Ok(Json(api::GuardrailsResponse { results: sums.into_values().collect(), unresponsive }))
 }

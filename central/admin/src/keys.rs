@@ -10,6 +10,7 @@ use axum::Extension;
 use axum::extract::State;
 use base::{Name, WallMs};
 use central_api::{self as api, routes};
+use central_consensus::Consensus;
 use central_core::access::Permission;
 use central_core::catalog::limits::check_size;
 use central_core::keys::{self, KeyDefinition, Rotation, TenantDefinition};
@@ -26,6 +27,7 @@ use super::http::routes::RouteTable;
 use super::members::audit;
 use super::propose::ChangeStep;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
+use crate::access::authorize_mint;
 use secret::{GeneratedSecret, request_digest};
 
 const DEFAULT_OVERLAP_S: u64 = 3_600;
@@ -55,11 +57,11 @@ async fn create(
 ) -> ApiResult<api::IssuedKey> {
     // The first key has its tenant's name by default, which another tenant may have taken.
     if request.new_tenant.is_some() && request.name.as_str() == request.tenant.as_str() {
-        let catalog = admin.current().await?;
+        let catalog = admin.changes.current().await?;
         let is_taken = |name: &Name| catalog.keys.get(name).is_some_and(|key| key.tenant != request.tenant);
         request.name = keys::free_name(request.name.as_str(), is_taken).unwrap_or(request.name);
     }
-    let done = admin.mint_key(&by, &request).await;
+    let done = mint_key(&admin, &by, &request).await;
     audit(&by, "create key", &redact(request.name.as_str()), &done);
     done.map(Json)
 }
@@ -70,177 +72,187 @@ async fn rotate(
     PathParams(name): PathParams<Name>,
     OptionalJsonBody(request): OptionalJsonBody<api::RotateKeyRequest>,
 ) -> ApiResult<api::IssuedKey> {
-    let done = admin.rotate_key(&by, &name, &request).await;
+    let done = rotate_key(&admin, &by, &name, &request).await;
     audit(&by, "rotate key", &redact(name.as_str()), &done);
     done.map(Json)
 }
 
-impl AdminState {
-    async fn mint_key(
-        &self,
-        by: &Actor,
-        request: &api::CreateKeyRequest,
-    ) -> Result<api::IssuedKey, AdminError> {
-        if !by.grants.reach(Permission::ChangeConfig).includes(&request.tenant) {
-            return Err(AdminError::not_found(format!("no tenant {}", redact(request.tenant.as_str()))));
-        }
-        let now = self.consensus.wall();
-        let name = &request.name;
-        let digest = request.id.as_deref().map(|id| request_digest(&request.tenant, id)).transpose()?;
-        let secret = GeneratedSecret::new(&self.host);
-        let app = request.app.clone().or_else(|| "default".parse().ok());
-        let app = app.ok_or_else(|| AdminError::internal("the default app has no valid name"))?;
-        let plan = |current: &Catalog| -> IssuePlan {
-            let is_repeated =
-                |key: &Key| digest.is_some() && key.mint().is_some_and(|mint| mint.request == digest);
-            match current.keys.get(name) {
-                // The key may have moved to another tenant since.
-                Some(key) if key.tenant == request.tenant && is_repeated(key) => Ok(None),
-                Some(_other) => Err(AdminError::conflict(format!(
-                    "key {} exists; choose another name, or give it a new secret with `portolan keys rotate`",
-                    redact(name.as_str())
-                ))),
-                None if request.new_tenant.is_some() && current.tenants.contains_key(&request.tenant) => {
-                    Err(AdminError::conflict(format!(
-                        "tenant {0} exists; choose another name, or add a key with `portolan keys create NAME --tenant {0}`",
-                        request.tenant
-                    )))
-                }
-                None => {
-                    let record = MintRecord { at: now, by: by.name.clone(), request: digest };
-                    let changes = keys::mint(current, &definition(request, record)?, secret.stored());
-                    let tenant = request.new_tenant.as_ref().map(tenant_definition);
-                    let changes = changes.and_then(|minted| {
-                        keys::with_owners(current, (&request.tenant, &app), tenant, minted)
-                    });
-                    changes.map(Some).map_err(|faults| AdminError::invalid("no key was created:", faults))
-                }
-            }
-        };
-        self.issue_secret(by, name, &secret, &|current| self.authorized(by, current, plan(current)?)).await
+async fn mint_key(
+    admin: &AdminState,
+    by: &Actor,
+    request: &api::CreateKeyRequest,
+) -> Result<api::IssuedKey, AdminError> {
+    if !by.grants.reach(Permission::ChangeConfig).includes(&request.tenant) {
+        return Err(AdminError::not_found(format!("no tenant {}", redact(request.tenant.as_str()))));
     }
+    let now = admin.consensus.wall();
+    let name = &request.name;
+    let digest = request.id.as_deref().map(|id| request_digest(&request.tenant, id)).transpose()?;
+    let secret = GeneratedSecret::new(&admin.host);
+    let app = request.app.clone().or_else(|| "default".parse().ok());
+    let app = app.ok_or_else(|| AdminError::internal("the default app has no valid name"))?;
+    let plan = |current: &Catalog| -> IssuePlan {
+        let is_repeated =
+            |key: &Key| digest.is_some() && key.mint().is_some_and(|mint| mint.request == digest);
+        match current.keys.get(name) {
+            // The key may have moved to another tenant since.
+            Some(key) if key.tenant == request.tenant && is_repeated(key) => Ok(None),
+            Some(_other) => Err(AdminError::conflict(format!(
+                "key {} exists; choose another name, or give it a new secret with `portolan keys rotate`",
+                redact(name.as_str())
+            ))),
+            None if request.new_tenant.is_some() && current.tenants.contains_key(&request.tenant) => {
+                Err(AdminError::conflict(format!(
+                    "tenant {0} exists; choose another name, or add a key with `portolan keys create NAME --tenant {0}`",
+                    request.tenant
+                )))
+            }
+            None => {
+                let record = MintRecord { at: now, by: by.name.clone(), request: digest };
+                let changes = keys::mint(current, &definition(request, record)?, secret.stored());
+                let tenant = request.new_tenant.as_ref().map(tenant_definition);
+                let changes = changes
+                    .and_then(|minted| keys::with_owners(current, (&request.tenant, &app), tenant, minted));
+                changes.map(Some).map_err(|faults| AdminError::invalid("no key was created:", faults))
+            }
+        }
+    };
+    issue_secret(admin, by, name, &secret, &|current| {
+        authorized_changes(&admin.consensus, by, current, plan(current)?)
+    })
+    .await
+}
 
-    async fn rotate_key(
-        &self,
-        by: &Actor,
-        name: &Name,
-        request: &api::RotateKeyRequest,
-    ) -> Result<api::IssuedKey, AdminError> {
-        let overlap_s = request.overlap_s.unwrap_or(DEFAULT_OVERLAP_S);
-        if overlap_s > MAX_OVERLAP_S {
-            return Err(AdminError::bad_request(format!(
-                "overlap_s: must be at most {MAX_OVERLAP_S} (30 days)"
+async fn rotate_key(
+    admin: &AdminState,
+    by: &Actor,
+    name: &Name,
+    request: &api::RotateKeyRequest,
+) -> Result<api::IssuedKey, AdminError> {
+    let overlap_s = request.overlap_s.unwrap_or(DEFAULT_OVERLAP_S);
+    if overlap_s > MAX_OVERLAP_S {
+        return Err(AdminError::bad_request(format!("overlap_s: must be at most {MAX_OVERLAP_S} (30 days)")));
+    }
+    let at = admin.consensus.wall();
+    let secret = GeneratedSecret::new(&admin.host);
+    let plan = |current: &Catalog| -> IssuePlan {
+        let key = changeable_key(by, current, name.as_str())?;
+        let digest = request.id.as_deref().map(|id| request_digest(&key.tenant, id)).transpose()?;
+        if digest.is_some() && key.issue().is_some_and(|issue| issue.request == digest) {
+            return Ok(None);
+        }
+        let expires = expiry(at, request.expires, request.expires_in_s)?;
+        check_rotatable(current, key, expires.or_else(|| key.expires()), at)?;
+        // An overlap would keep valid a secret that an edge is about to report as revoked.
+        if overlap_s > 0 && admin.consensus.read(|state| !state.ledger().awaited_edges().is_empty()) {
+            return Err(AdminError::conflict(
+                "central is recovering revocations from its edges after a restore; rotate with an overlap of 0, or \
+                 retry when `portolan status` names no awaited edge",
+            ));
+        }
+        let rotation = Rotation { at, overlap: Duration::from_secs(overlap_s), expires, request: digest };
+        let rotated = keys::rotate(key, secret.stored(), rotation);
+        let has_several = admin.consensus.read(|state| state.supports(base::Feature::CredentialSources));
+        let limit = if has_several { MAX_REPLACED_SECRETS } else { 1 };
+        if rotated.replaced().count() > limit {
+            return Err(AdminError::conflict(format!(
+                "the overlap of an earlier rotation has not ended, and a key keeps at most {limit} replaced secrets; \
+                 wait for its end, or end them all with an overlap of 0"
             )));
         }
-        let at = self.consensus.wall();
-        let secret = GeneratedSecret::new(&self.host);
-        let plan = |current: &Catalog| -> IssuePlan {
-            let key = changeable_key(by, current, name.as_str())?;
-            let digest = request.id.as_deref().map(|id| request_digest(&key.tenant, id)).transpose()?;
-            if digest.is_some() && key.issue().is_some_and(|issue| issue.request == digest) {
-                return Ok(None);
-            }
-            let expires = expiry(at, request.expires, request.expires_in_s)?;
-            check_rotatable(current, key, expires.or_else(|| key.expires()), at)?;
-            // An overlap would keep valid a secret that an edge is about to report as revoked.
-            if overlap_s > 0 && self.consensus.read(|state| !state.ledger().awaited_edges().is_empty()) {
-                return Err(AdminError::conflict(
-                    "central is recovering revocations from its edges after a restore; rotate with an overlap of 0, or \
-                     retry when `portolan status` names no awaited edge",
-                ));
-            }
-            let rotation = Rotation { at, overlap: Duration::from_secs(overlap_s), expires, request: digest };
-            let rotated = keys::rotate(key, secret.stored(), rotation);
-            let has_several = self.consensus.read(|state| state.supports(base::Feature::CredentialSources));
-            let limit = if has_several { MAX_REPLACED_SECRETS } else { 1 };
-            if rotated.replaced().count() > limit {
-                return Err(AdminError::conflict(format!(
-                    "the overlap of an earlier rotation has not ended, and a key keeps at most {limit} replaced secrets; \
-                     wait for its end, or end them all with an overlap of 0"
-                )));
-            }
-            Ok(Some(vec![Change::Put(CatalogObject::Key(rotated))]))
-        };
-        self.issue_secret(by, name, &secret, &|current| self.authorized(by, current, plan(current)?)).await
-    }
+        Ok(Some(vec![Change::Put(CatalogObject::Key(rotated))]))
+    };
+    issue_secret(admin, by, name, &secret, &|current| {
+        authorized_changes(&admin.consensus, by, current, plan(current)?)
+    })
+    .await
+}
 
-    /// The planned changes, if the actor's roles allow them.
-    fn authorized(&self, by: &Actor, current: &Catalog, planned: Option<Vec<Change>>) -> IssuePlan {
-        if let Some(changes) = &planned {
-            self.authorize_mint(by, current, &keys::applied(current, changes))?;
-        }
-        Ok(planned)
+/// The planned changes, if the actor's roles allow them.
+fn authorized_changes(
+    consensus: &Consensus,
+    by: &Actor,
+    current: &Catalog,
+    planned: Option<Vec<Change>>,
+) -> IssuePlan {
+    if let Some(changes) = &planned {
+        authorize_mint(consensus, by, current, &keys::applied(current, changes))?;
     }
+    Ok(planned)
+}
 
-    /// Commits changes of keys, which the caller has authorized.
-    pub(super) async fn change_keys(
-        &self,
-        by: &Actor,
-        plan: &(dyn Fn(&Catalog) -> Vec<Change> + Sync),
-    ) -> Result<api::ChangeResponse, AdminError> {
-        self.commit_change(by, |current: Arc<Catalog>| {
+/// Commits changes of keys, which the caller has authorized.
+pub(super) async fn change_keys(
+    admin: &AdminState,
+    by: &Actor,
+    plan: &(dyn Fn(&Catalog) -> Vec<Change> + Sync),
+) -> Result<api::ChangeResponse, AdminError> {
+    admin
+        .changes
+        .commit(by, |current: Arc<Catalog>| {
             let changes = Some(plan(&current)).filter(|changes| !changes.is_empty());
-            std::future::ready(self.key_step(by, &current, changes).map(|(step, _next)| step))
+            std::future::ready(key_step(&admin.consensus, by, &current, changes).map(|(step, _next)| step))
         })
         .await
-    }
+}
 
-    /// Commits the changes that give `secret` to a key. `plan` authorizes them.
-    pub(super) async fn issue_secret(
-        &self,
-        by: &Actor,
-        name: &Name,
-        secret: &GeneratedSecret,
-        plan: &(dyn Fn(&Catalog) -> IssuePlan + Sync),
-    ) -> Result<api::IssuedKey, AdminError> {
-        let has_secret = |key: &Key| key.hash == secret.stored().hash;
-        // The response is made from the last plan: a read after the commit could fail, and lose the secret.
-        let outcome: Lock<Option<Catalog>> = Lock::default();
-        self.commit_change(by, |current: Arc<Catalog>| {
+/// Commits the changes that give `secret` to a key. `plan` authorizes them.
+pub(super) async fn issue_secret(
+    admin: &AdminState,
+    by: &Actor,
+    name: &Name,
+    secret: &GeneratedSecret,
+    plan: &(dyn Fn(&Catalog) -> IssuePlan + Sync),
+) -> Result<api::IssuedKey, AdminError> {
+    let has_secret = |key: &Key| key.hash == secret.stored().hash;
+    // The response is made from the last plan: a read after the commit could fail, and lose the secret.
+    let outcome: Lock<Option<Catalog>> = Lock::default();
+    admin
+        .changes
+        .commit(by, |current: Arc<Catalog>| {
             // An attempt whose outcome was unknown may have taken effect.
             let planned =
                 if current.keys.get(name).is_some_and(has_secret) { Ok(None) } else { plan(&current) };
-            let step = planned.and_then(|changes| self.key_step(by, &current, changes));
+            let step = planned.and_then(|changes| key_step(&admin.consensus, by, &current, changes));
             std::future::ready(step.map(|(step, next)| {
                 *outcome.lock() = Some(next);
                 step
             }))
         })
         .await?;
-        let records = self.consensus.read(|state| state.key_records().clone());
-        let catalog = outcome.lock().take().unwrap_or_default();
-        let key = catalog.keys.get(name).ok_or_else(|| AdminError::internal("the planned key is missing"))?;
-        Ok(api::IssuedKey {
-            name: name.clone(),
-            secret: has_secret(key).then(|| secret.text().to_owned()),
-            key: list::row(&catalog, &records, key, self.consensus.wall()),
-        })
-    }
+    let records = admin.consensus.read(|state| state.key_records().clone());
+    let catalog = outcome.lock().take().unwrap_or_default();
+    let key = catalog.keys.get(name).ok_or_else(|| AdminError::internal("the planned key is missing"))?;
+    Ok(api::IssuedKey {
+        name: name.clone(),
+        secret: has_secret(key).then(|| secret.text().to_owned()),
+        key: list::row(&catalog, &records, key, admin.consensus.wall()),
+    })
+}
 
-    /// Checks changes, and returns the step with the configuration that results from it.
-    fn key_step(
-        &self,
-        by: &Actor,
-        current: &Catalog,
-        changes: Option<Vec<Change>>,
-    ) -> Result<(ChangeStep, Catalog), AdminError> {
-        let Some(changes) = changes else {
-            return Ok((ChangeStep::Unchanged(String::new()), current.clone()));
-        };
-        let next = keys::applied(current, &changes);
-        let known = self.consensus.read(|state| state.indexed_catalog().clone());
-        let indexed = known.with_changed_keys(next.clone()).map_err(|problems| {
-            let faults = problems.iter().map(|problem| SettingError::unplaced(redact(&problem.to_string())));
-            AdminError::invalid("nothing was changed:", faults.collect())
-        })?;
-        check_size(&known, &indexed)?;
-        let base = current.epoch;
-        let by = by.name.clone();
-        // Only a change that begins with a new tenant or app is an epoch, and keeps its note.
-        let note = changes.first().map(|first| format!("create {}", first.id())).unwrap_or_default();
-        let change = CatalogChange { base, changes, credentials: Vec::new(), by, note };
-        Ok((ChangeStep::Propose(Command::ChangeCatalog(change), String::new()), next))
-    }
+/// Checks changes, and returns the step with the configuration that results from it.
+fn key_step(
+    consensus: &Consensus,
+    by: &Actor,
+    current: &Catalog,
+    changes: Option<Vec<Change>>,
+) -> Result<(ChangeStep, Catalog), AdminError> {
+    let Some(changes) = changes else {
+        return Ok((ChangeStep::Unchanged(String::new()), current.clone()));
+    };
+    let next = keys::applied(current, &changes);
+    let known = consensus.read(|state| state.indexed_catalog().clone());
+    let indexed = known.with_changed_keys(next.clone()).map_err(|problems| {
+        let faults = problems.iter().map(|problem| SettingError::unplaced(redact(&problem.to_string())));
+        AdminError::invalid("nothing was changed:", faults.collect())
+    })?;
+    check_size(&known, &indexed)?;
+    let base = current.epoch;
+    let by = by.name.clone();
+    // Only a change that begins with a new tenant or app is an epoch, and keeps its note.
+    let note = changes.first().map(|first| format!("create {}", first.id())).unwrap_or_default();
+    let change = CatalogChange { base, changes, credentials: Vec::new(), by, note };
+    Ok((ChangeStep::Propose(Command::ChangeCatalog(change), String::new()), next))
 }
 
 /// The key of this name. Another tenant's key gets the same error as none.

@@ -34,7 +34,8 @@ async fn change(
     let is_shared = request.default == LimitDefault::Shared;
     let counted = if is_shared { "shared between nodes" } else { "counted by each node alone" };
     let done = admin
-        .commit_change(&by, |_current| async move {
+        .changes
+        .commit(&by, |_current| async move {
             Ok(ChangeStep::Propose(
                 Command::ShareLimits(is_shared),
                 format!("limits without a scope are {counted}"),

@@ -47,14 +47,14 @@ async fn servers(
     let server = params.take::<ModelName>("server")?;
     let refresh = params.take("refresh")?.unwrap_or(false);
     params.finish()?;
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     let mut views = ServerView::configured(&catalog, server.as_ref());
     if server.is_some() && views.is_empty() {
         return Err(AdminError::not_found(NO_SERVER));
     }
-    let _permit = admin.begin_fan_out()?;
+    let _permit = admin.queries.begin()?;
     let query = EdgeQuery::Mcp(McpStatusQuery { server, epoch: catalog.epoch, refresh });
-    let querying = admin.query_edges(&query, |node, status: McpStatus| {
+    let querying = admin.queries.query_edges(&query, |node, status: McpStatus| {
         for server in status.servers {
             if let Some(view) = views.get_mut(&server.name) {
                 view.add(&node, server);
@@ -150,7 +150,7 @@ async fn change_approvals(
     }
     let change = ApprovalChange { server, tools, by: by.name.clone() };
     let step = |current: Arc<Catalog>| std::future::ready(plan_approvals(&current, &change));
-    let done = admin.commit_change(&by, step).await;
+    let done = admin.changes.commit(&by, step).await;
     audit(&by, "change tool approvals", &redact(change.server.as_str()), &done);
     done.map(Json)
 }

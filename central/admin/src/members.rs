@@ -16,6 +16,9 @@ use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
 use super::http::routes::RouteTable;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
+use crate::audit::{announce_member_change, record_operation, wait_for_audit_copy};
+use crate::evacuation::remove_with_objects;
+use crate::sources::keep_caller;
 
 /// How long the operator's request waits for a new member to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,7 +47,7 @@ async fn add(
     Extension(by): ActorExtension,
     JsonBody(new): JsonBody<api::AddMemberRequest>,
 ) -> ApiResult<api::MembersResponse> {
-    let done = admin.add(&new).await;
+    let done = add_member(&admin, &new).await;
     audit(&by, "add member", &format!("{} as {}", new.name, new.id), &done);
     done?;
     Ok(list(State(admin)).await)
@@ -55,7 +58,7 @@ async fn remove(
     Extension(by): ActorExtension,
     PathParams(id): PathParams<u64>,
 ) -> ApiResult<api::MembersResponse> {
-    let done = admin.remove_member(&by, NodeId(id)).await;
+    let done = remove_member(&admin, &by, NodeId(id)).await;
     audit(&by, "remove member", &id.to_string(), &done);
     done?;
     Ok(list(State(admin)).await)
@@ -67,7 +70,7 @@ async fn transfer(
     JsonBody(request): JsonBody<api::TransferRequest>,
 ) -> ApiResult<api::MembersResponse> {
     let api::TransferRequest { to } = request;
-    let done = admin.transfer(to).await;
+    let done = transfer_leadership(&admin, to).await;
     audit(&by, "transfer leadership", &to.to_string(), &done);
     done?;
     Ok(list(State(admin)).await)
@@ -81,126 +84,125 @@ pub(super) fn audit<T>(by: &Actor, action: &str, what: &str, done: &Result<T, Ad
     }
 }
 
-impl AdminState {
-    /// Returns the address at which a new node answers. It is dialled first because a member id can never be reused. Known
-    /// members are not checked.
-    async fn locate(&self, id: NodeId, node: &NodeAddr, at: &HostPort) -> Result<SocketAddr, AdminError> {
-        let known = self.consensus.read(|state| {
-            let registry = state.registry();
-            let stored = registry.members.get(&id).map(|member| member.mesh);
-            stored.or_else(|| registry.joined.contains(&id).then_some(node.mesh))
-        });
-        let until = self.host.now() + CONNECT_TIMEOUT;
-        if let Some(known) = known {
-            return Ok(at.address().unwrap_or(known));
-        }
-        let error = loop {
-            match self.consensus.examine(id, node, &at.pair()).await {
-                Ok(address) => return Ok(address),
-                Err(AdmissionError::Unreachable(_)) if self.host.now() < until => {
-                    self.host.sleep(POLL_INTERVAL).await;
-                }
-                Err(error) => break error,
-            }
-        };
-        let fix = match error {
-            AdmissionError::Unreachable(_) => ". Check --mesh-address, and that the node runs there",
-            AdmissionError::OtherId { .. } => ". Pass the `id` of its central.toml as --id",
-            AdmissionError::OtherKeys => "",
-        };
-        Err(AdminError::conflict(format!(
-            "{} was not added and nothing was changed: {error}{fix}",
-            node.name
-        )))
+/// Returns the address at which a new node answers. It is dialled first because a member id can never be reused. Known
+/// members are not checked.
+async fn locate(
+    admin: &AdminState,
+    id: NodeId,
+    node: &NodeAddr,
+    at: &HostPort,
+) -> Result<SocketAddr, AdminError> {
+    let known = admin.consensus.read(|state| {
+        let registry = state.registry();
+        let stored = registry.members.get(&id).map(|member| member.mesh);
+        stored.or_else(|| registry.joined.contains(&id).then_some(node.mesh))
+    });
+    let until = admin.host.now() + CONNECT_TIMEOUT;
+    if let Some(known) = known {
+        return Ok(at.address().unwrap_or(known));
     }
-
-    async fn remove_member(&self, by: &Actor, id: NodeId) -> Result<(), AdminError> {
-        self.announce_member_change("members.remove", &id.to_string()).await?;
-        self.wait_for_audit_copy(id).await?;
-        let member =
-            self.consensus.read(|state| state.registry().members.get(&id).map(|node| node.name.clone()));
-        self.keep_caller(by, member.as_slice()).await?;
-        if let Some(member) = &member
-            && Box::pin(self.remove_with_objects(member)).await?
-        {
-            return Ok(());
-        }
-        Ok(self.consensus.change_members(MemberChange::Remove(id)).await?)
-    }
-
-    /// Transfers leadership and waits until the new leader has taken over.
-    async fn transfer(&self, to: NodeId) -> Result<(), AdminError> {
-        self.consensus.change_members(MemberChange::Transfer(to)).await?;
-        // Queued afterwards, so that leadership can leave a node that cannot write.
-        self.record_operation("members.transfer", &to.to_string());
-        let leads = async {
-            while self.consensus.status().leader != Some(to) {
-                self.host.sleep(POLL_INTERVAL / 10).await;
+    let error = loop {
+        match admin.consensus.examine(id, node, &at.pair()).await {
+            Ok(address) => return Ok(address),
+            Err(AdmissionError::Unreachable(_)) if admin.host.now() < until => {
+                admin.host.sleep(POLL_INTERVAL).await;
             }
-        };
-        self.host.timeout(TRANSFER_TIMEOUT, leads).await.map_err(|_late| {
-            AdminError::conflict(format!(
-                "member {to} did not take over within {} s; check `portolan nodes members list` and retry",
-                TRANSFER_TIMEOUT.as_secs()
-            ))
-        })
-    }
+            Err(error) => break error,
+        }
+    };
+    let fix = match error {
+        AdmissionError::Unreachable(_) => ". Check --mesh-address, and that the node runs there",
+        AdmissionError::OtherId { .. } => ". Pass the `id` of its central.toml as --id",
+        AdmissionError::OtherKeys => "",
+    };
+    Err(AdminError::conflict(format!("{} was not added and nothing was changed: {error}{fix}", node.name)))
+}
 
-    /// Adds a learner, then promotes it to voter once it has caught up.
-    async fn add(&self, new: &api::AddMemberRequest) -> Result<(), AdminError> {
-        if new.no_vote && new.replaces.is_some() {
-            return Err(AdminError::conflict(
-                "a member without a vote cannot replace a voter; leave out `no_vote` or `replaces`"
-                    .to_owned(),
-            ));
+async fn remove_member(admin: &AdminState, by: &Actor, id: NodeId) -> Result<(), AdminError> {
+    announce_member_change(admin, "members.remove", &id.to_string()).await?;
+    wait_for_audit_copy(admin, id).await?;
+    let member =
+        admin.consensus.read(|state| state.registry().members.get(&id).map(|node| node.name.clone()));
+    keep_caller(&admin.consensus, by, member.as_slice()).await?;
+    if let Some(member) = &member
+        && Box::pin(remove_with_objects(admin, member)).await?
+    {
+        return Ok(());
+    }
+    Ok(admin.consensus.change_members(MemberChange::Remove(id)).await?)
+}
+
+/// Transfers leadership and waits until the new leader has taken over.
+async fn transfer_leadership(admin: &AdminState, to: NodeId) -> Result<(), AdminError> {
+    admin.consensus.change_members(MemberChange::Transfer(to)).await?;
+    // Queued afterwards, so that leadership can leave a node that cannot write.
+    record_operation(admin, "members.transfer", &to.to_string());
+    let leads = async {
+        while admin.consensus.status().leader != Some(to) {
+            admin.host.sleep(POLL_INTERVAL / 10).await;
         }
-        let node = (Role::Central, new.name.clone());
-        let is_removed = self.consensus.read(|state| {
-            state.is_removed(&node) || state.registry().removals.values().any(|one| one.nodes.contains(&node))
-        });
-        if is_removed {
-            return Err(AdminError::conflict(format!(
-                "{} is the name of a member which was removed and revoked; give the node a certificate of another name, or \
-                 let it join with a new token",
-                new.name
-            )));
-        }
-        let addr = NodeAddr {
-            name: new.name.clone(),
-            role: Role::Central,
-            region: new.region.clone(),
-            mesh: new.mesh.address_or_unspecified(),
-        };
-        let addr = NodeAddr { mesh: self.locate(new.id, &addr, &new.mesh).await?, ..addr };
-        let replaced = new.replaces.map(|old| format!(" in place of {old}")).unwrap_or_default();
-        self.announce_member_change("members.add", &format!("{} {}{replaced}", new.id, new.name)).await?;
-        self.consensus.change_members(MemberChange::AddLearner(new.id, addr.clone())).await?;
-        self.consensus.announce_host(&addr, &new.mesh.pair()).await;
-        if new.no_vote {
-            return Ok(());
-        }
-        if let Some(old) = new.replaces {
-            self.wait_for_audit_copy(old).await?;
-        }
-        let vote = match new.replaces {
-            Some(old) => MemberChange::Replace { old, new: new.id },
-            None => MemberChange::Promote(new.id),
-        };
-        let until = self.host.now() + CATCH_UP_TIMEOUT;
-        loop {
-            match self.consensus.change_members(vote.clone()).await {
-                Err(MemberError::Lagging { .. }) if self.host.now() < until => {
-                    self.host.sleep(POLL_INTERVAL).await;
-                }
-                Err(lagging @ MemberError::Lagging { .. }) => {
-                    let id = new.id;
-                    return Err(AdminError::conflict(format!(
-                        "{lagging}. It is now a non-voting learner: retry to promote it, or remove it with \
-                         `portolan nodes members remove {id}` (its id cannot be reused)"
-                    )));
-                }
-                done => return done.map_err(AdminError::from),
+    };
+    admin.host.timeout(TRANSFER_TIMEOUT, leads).await.map_err(|_late| {
+        AdminError::conflict(format!(
+            "member {to} did not take over within {} s; check `portolan nodes members list` and retry",
+            TRANSFER_TIMEOUT.as_secs()
+        ))
+    })
+}
+
+/// Adds a learner, then promotes it to voter once it has caught up.
+async fn add_member(admin: &AdminState, new: &api::AddMemberRequest) -> Result<(), AdminError> {
+    if new.no_vote && new.replaces.is_some() {
+        return Err(AdminError::conflict(
+            "a member without a vote cannot replace a voter; leave out `no_vote` or `replaces`".to_owned(),
+        ));
+    }
+    let node = (Role::Central, new.name.clone());
+    let is_removed = admin.consensus.read(|state| {
+        state.is_removed(&node) || state.registry().removals.values().any(|one| one.nodes.contains(&node))
+    });
+    if is_removed {
+        return Err(AdminError::conflict(format!(
+            "{} is the name of a member which was removed and revoked; give the node a certificate of another name, or \
+             let it join with a new token",
+            new.name
+        )));
+    }
+    let addr = NodeAddr {
+        name: new.name.clone(),
+        role: Role::Central,
+        region: new.region.clone(),
+        mesh: new.mesh.address_or_unspecified(),
+    };
+    let addr = NodeAddr { mesh: locate(admin, new.id, &addr, &new.mesh).await?, ..addr };
+    let replaced = new.replaces.map(|old| format!(" in place of {old}")).unwrap_or_default();
+    announce_member_change(admin, "members.add", &format!("{} {}{replaced}", new.id, new.name)).await?;
+    admin.consensus.change_members(MemberChange::AddLearner(new.id, addr.clone())).await?;
+    admin.consensus.announce_host(&addr, &new.mesh.pair()).await;
+    if new.no_vote {
+        return Ok(());
+    }
+    if let Some(old) = new.replaces {
+        wait_for_audit_copy(admin, old).await?;
+    }
+    let vote = match new.replaces {
+        Some(old) => MemberChange::Replace { old, new: new.id },
+        None => MemberChange::Promote(new.id),
+    };
+    let until = admin.host.now() + CATCH_UP_TIMEOUT;
+    loop {
+        match admin.consensus.change_members(vote.clone()).await {
+            Err(MemberError::Lagging { .. }) if admin.host.now() < until => {
+                admin.host.sleep(POLL_INTERVAL).await;
             }
+            Err(lagging @ MemberError::Lagging { .. }) => {
+                let id = new.id;
+                return Err(AdminError::conflict(format!(
+                    "{lagging}. It is now a non-voting learner: retry to promote it, or remove it with \
+                     `portolan nodes members remove {id}` (its id cannot be reused)"
+                )));
+            }
+            done => return done.map_err(AdminError::from),
         }
     }
 }

@@ -23,6 +23,7 @@ use super::http::extract::JsonBody;
 use super::http::routes::RouteTable;
 use super::http::signature::HandlerInput;
 use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
+use crate::sources::{change_sources, tracks_sources};
 
 const MAX_DAYS: u32 = 3_650;
 const MAX_REQUEST_BYTES: usize = 16 * 1024;
@@ -61,8 +62,8 @@ async fn sign(
     }
     let action = if request.operator.is_some() { "operator.issue" } else { "operator.renew" };
     let mut signed = certify(&admin, &presented, &request)?;
-    if request.operator.is_some() && admin.tracks_sources() {
-        admin.change_sources(SourceCommand::Issue(signed.name.clone(), by.name.clone())).await?;
+    if request.operator.is_some() && tracks_sources(&admin.consensus) {
+        change_sources(&admin.consensus, SourceCommand::Issue(signed.name.clone(), by.name.clone())).await?;
     }
     let roles =
         admin.consensus.read(|state| Grants::of(&state.certificate_holder(&signed.name), state.catalog()));

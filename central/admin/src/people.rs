@@ -20,6 +20,11 @@ use super::http::paging::{PAGE_LIMITS, QueryReader};
 use super::http::routes::RouteTable;
 use super::keys::{list, object};
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState, budgets};
+use crate::access::impose;
+use crate::console::issuer::sign_in_issuer;
+use crate::console::sign_in::change_sessions;
+use crate::edit::edited_step;
+use crate::keys::change_keys;
 
 const MAX_REQUEST_BYTES: usize = 64 * 1024;
 const NOT_ENABLED: &str = "the tenant has no personal keys yet; turn them on with a budget for each person";
@@ -56,9 +61,10 @@ async fn set_terms(
             return Err(AdminError::unprocessable(format!("budget: {NOT_ENABLED}")));
         }
         if forms.terms.is_empty() || request.issuer.is_some() {
-            forms
-                .terms
-                .insert("issuer".to_owned(), json!(admin.sign_in_issuer(request.issuer.as_ref())?.name));
+            forms.terms.insert(
+                "issuer".to_owned(),
+                json!(sign_in_issuer(&admin.consensus, request.issuer.as_ref())?.name),
+            );
         }
         let names_people = |field: &String| ["everyone", "groups", "claims"].contains(&field.as_str());
         if given.keys().any(names_people) {
@@ -79,10 +85,10 @@ async fn set_terms(
         }
         Ok(())
     };
-    let mut done = admin.edit_personal_keys(&by, &tenant, &edit).await?;
+    let mut done = edit_personal_keys(&admin, &by, &tenant, &edit).await?;
     if request.paused == Some(true) {
         let app = ObjectId::App(tenant, app_name()?);
-        done.text.extend(admin.impose(&by, &app, &["personal_keys.paused"]).await?);
+        done.text.extend(impose(&admin, &by, &app, &["personal_keys.paused"]).await?);
     }
     Ok(Json(done))
 }
@@ -93,7 +99,7 @@ async fn set_person(
     PathParams(tenant): PathParams<TenantName>,
     JsonBody(request): JsonBody<api::PersonRequest>,
 ) -> ApiResult<api::ChangeResponse> {
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     check_reach(&by, &catalog, &tenant)?;
     if request.removed.is_some() && !by.grants_in(&catalog).administers(&tenant) {
         return Err(AdminError::forbidden(format!(
@@ -125,9 +131,9 @@ async fn set_person(
         }
         Ok(())
     };
-    let mut done = admin.edit_personal_keys(&by, &tenant, &edit).await?;
+    let mut done = edit_personal_keys(&admin, &by, &tenant, &edit).await?;
     if request.removed == Some(true) {
-        admin.end_access(&by, &tenant, &entry).await?;
+        end_access(&admin, &by, &tenant, &entry).await?;
         if holder.is_none() {
             done.text.push_str("! nobody of this name has a key, so none was revoked; check the spelling\n");
         }
@@ -206,41 +212,46 @@ async fn list_people(
     Ok(Json(api::PeoplePage { items, next }))
 }
 
-impl AdminState {
-    /// Completes the removal of the person whom `entry` names.
-    async fn end_access(&self, by: &Actor, tenant: &TenantName, entry: &str) -> Result<(), AdminError> {
-        // Edges already refuse the keys. Their revocation keeps them from returning with the person.
-        let revoke = |current: &Catalog| -> Vec<_> {
-            let is_ended = |key: &Key| key.tenant == *tenant && current.excludes_holder(key);
-            let people = personal::find(current, tenant, entry).into_iter();
-            people.flat_map(|person| personal::revoke(current, person.user, is_ended)).collect()
-        };
-        self.change_keys(by, &revoke).await?;
-        for session in
-            self.consensus.read(|state| state.console_sessions().of_person(state.catalog(), tenant, entry))
-        {
-            self.change_sessions(ConsoleCommand::Remove(session)).await?;
-        }
-        let app = ObjectId::App(tenant.clone(), app_name()?);
-        self.impose(by, &app, &[ImposedRestrictions::removal_name(entry).as_str()]).await.map(drop)
+/// Completes the removal of the person whom `entry` names.
+async fn end_access(
+    admin: &AdminState,
+    by: &Actor,
+    tenant: &TenantName,
+    entry: &str,
+) -> Result<(), AdminError> {
+    // Edges already refuse the keys. Their revocation keeps them from returning with the person.
+    let revoke = |current: &Catalog| -> Vec<_> {
+        let is_ended = |key: &Key| key.tenant == *tenant && current.excludes_holder(key);
+        let people = personal::find(current, tenant, entry).into_iter();
+        people.flat_map(|person| personal::revoke(current, person.user, is_ended)).collect()
+    };
+    change_keys(admin, by, &revoke).await?;
+    for session in
+        admin.consensus.read(|state| state.console_sessions().of_person(state.catalog(), tenant, entry))
+    {
+        change_sessions(&admin.consensus, ConsoleCommand::Remove(session)).await?;
     }
+    let app = ObjectId::App(tenant.clone(), app_name()?);
+    impose(admin, by, &app, &[ImposedRestrictions::removal_name(entry).as_str()]).await.map(drop)
+}
 
-    async fn edit_personal_keys(
-        &self,
-        by: &Actor,
-        tenant: &TenantName,
-        edit: FormEdit<'_>,
-    ) -> Result<api::ChangeResponse, AdminError> {
-        let request =
-            &api::EditRequest { note: Some(format!("set personal keys of {tenant}")), ..Default::default() };
-        let _turn = self.large_files.lock().await;
-        self.commit_change(by, |current: Arc<Catalog>| async move {
+async fn edit_personal_keys(
+    admin: &AdminState,
+    by: &Actor,
+    tenant: &TenantName,
+    edit: FormEdit<'_>,
+) -> Result<api::ChangeResponse, AdminError> {
+    let request =
+        &api::EditRequest { note: Some(format!("set personal keys of {tenant}")), ..Default::default() };
+    let _turn = admin.changes.lock_large_files().await;
+    admin
+        .changes
+        .commit(by, |current: Arc<Catalog>| async move {
             check_reach(by, &current, tenant)?;
             let (files, overwritten) = edited_files(&current, tenant, edit)?;
-            self.edited_step(by, request, &current, files, &overwritten).await
+            edited_step(admin, by, request, &current, files, &overwritten).await
         })
         .await
-    }
 }
 
 /// The files with the objects that `edit` changes, and those of them that the operator's files would overwrite.

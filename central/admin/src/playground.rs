@@ -115,9 +115,9 @@ async fn relay(
     check_size(body.len())?;
     let request: PlaygroundRequest = parse_json(&body)?;
     let headers = checked_headers(&request)?;
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     let key = administered_key(&by, &catalog, &request.key)?;
-    let edges = admin.entry_edges(&catalog, key, request.edge.as_ref())?;
+    let edges = entry_edges(&admin, &catalog, key, request.edge.as_ref())?;
     let relayed = RelayedRequest {
         key: key.hash,
         epoch: catalog.epoch,
@@ -216,46 +216,40 @@ fn administered_key<'a>(by: &Actor, catalog: &'a Catalog, name: &Name) -> Result
     Ok(key)
 }
 
-impl AdminState {
-    /// The edges to try, nearest first. The prompt passes this node, so the tenant's residency must allow both regions.
-    fn entry_edges(
-        &self,
-        catalog: &Catalog,
-        key: &Key,
-        only: Option<&Name>,
-    ) -> Result<Vec<NodeAddr>, AdminError> {
-        let mut edges = self.consensus.read(ReplicatedState::nodes);
-        edges.retain(|node| node.role == Role::Edge && only.is_none_or(|only| node.name == *only));
-        if edges.is_empty() {
-            return Err(AdminError::not_found(
-                only.map_or("the mesh has no edge", |_name| "no edge has that name"),
-            ));
-        }
-        let links = &self.overview.links;
-        let tenant = catalog.tenants.get(&key.tenant);
-        let here = links.endpoint().identity().region;
-        let is_allowed = |entry: &RegionName| {
-            let residency = tenant.map(|tenant| tenant.steering.of_work_in(entry)).unwrap_or_default();
-            residency.allows(entry) && residency.allows(&here)
-        };
-        edges.retain(|edge| is_allowed(&edge.region));
-        if edges.is_empty() {
-            return Err(AdminError::conflict(format!(
-                "the residency of tenant {} must allow both the edge's region and this console's, {here}; choose an edge \
-                 and a console in the tenant's regions",
-                key.tenant
-            )));
-        }
-        edges.sort_by_cached_key(|edge| {
-            (
-                links.live(&edge.name).is_none(),
-                edge.region != here,
-                links.live(&edge.name).map(|link| link.rtt()),
-            )
-        });
-        edges.truncate(MAX_EDGES);
-        Ok(edges)
+/// The edges to try, nearest first. The prompt passes this node, so the tenant's residency must allow both regions.
+fn entry_edges(
+    admin: &AdminState,
+    catalog: &Catalog,
+    key: &Key,
+    only: Option<&Name>,
+) -> Result<Vec<NodeAddr>, AdminError> {
+    let mut edges = admin.consensus.read(ReplicatedState::nodes);
+    edges.retain(|node| node.role == Role::Edge && only.is_none_or(|only| node.name == *only));
+    if edges.is_empty() {
+        return Err(AdminError::not_found(
+            only.map_or("the mesh has no edge", |_name| "no edge has that name"),
+        ));
     }
+    let links = &admin.overview.links;
+    let tenant = catalog.tenants.get(&key.tenant);
+    let here = links.endpoint().identity().region;
+    let is_allowed = |entry: &RegionName| {
+        let residency = tenant.map(|tenant| tenant.steering.of_work_in(entry)).unwrap_or_default();
+        residency.allows(entry) && residency.allows(&here)
+    };
+    edges.retain(|edge| is_allowed(&edge.region));
+    if edges.is_empty() {
+        return Err(AdminError::conflict(format!(
+            "the residency of tenant {} must allow both the edge's region and this console's, {here}; choose an edge \
+             and a console in the tenant's regions",
+            key.tenant
+        )));
+    }
+    edges.sort_by_cached_key(|edge| {
+        (links.live(&edge.name).is_none(), edge.region != here, links.live(&edge.name).map(|link| link.rtt()))
+    });
+    edges.truncate(MAX_EDGES);
+    Ok(edges)
 }
 
 /// Dropping the response's body cancels the request at the edge.

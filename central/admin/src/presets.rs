@@ -65,7 +65,7 @@ async fn known_models(
 }
 
 async fn stored_entries(State(admin): SharedState) -> ApiResult<api::CatalogueEntriesResponse> {
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     let list = move || {
         catalog
             .models

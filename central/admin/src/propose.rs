@@ -9,17 +9,44 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::Epoch;
 use central_api as api;
-use central_consensus::ProposeError;
-use central_core::{Command, CommandRejection, CommandReply, keys};
-use wire::catalog::Catalog;
+use central_consensus::{Consensus, ProposeError};
+use central_core::access::{Permission, Reach, visible_change_counts};
+use central_core::{CatalogChange, Command, CommandRejection, CommandReply, StagedChange, keys};
+use central_services::metrics::NodeMetrics;
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesOrdered;
+use runtime::Host;
+use tokio::sync::{Mutex, MutexGuard};
+use wire::catalog::{Catalog, take_part};
 
 use super::http::error::AdminError;
-use super::{Actor, AdminState};
+use super::{Actor, compute};
 
 const MAX_ATTEMPTS: usize = 4;
+/// Maximum number of a tenant's epochs within [`EPOCH_WINDOW`]. It is below the number of retained epochs.
+const MAX_EPOCHS: usize = 48;
+
+const EPOCH_WINDOW: Duration = Duration::from_secs(900);
+
+/// Size of a large change's part in bytes, as the decoder counts them. About half of that is transmitted.
+const PART_BYTES: usize = 512 * 1024;
+
+/// Maximum number of uncommitted parts.
+const MAX_PARTS_IN_FLIGHT: usize = 3;
+
+/// Reads the configuration's epochs, and commits changes to it.
+#[derive(Debug)]
+pub struct ConfigChanges {
+    host: Host,
+    consensus: Consensus,
+    metrics: Arc<NodeMetrics>,
+    large_files: Mutex<()>,
+}
 
 /// The result of planning one attempt.
 #[expect(clippy::large_enum_variant, reason = "one value per admin request, which is never stored")]
@@ -38,9 +65,19 @@ struct UnconfirmedChange {
     text: String,
 }
 
-impl AdminState {
+impl ConfigChanges {
+    pub fn new(host: Host, consensus: Consensus, metrics: Arc<NodeMetrics>) -> Self {
+        Self { host, consensus, metrics, large_files: Mutex::default() }
+    }
+
+    /// The guard is held while large files are parsed, which takes about thirty times their size in memory, and during
+    /// `delete` and `set`.
+    pub(super) async fn lock_large_files(&self) -> MutexGuard<'_, ()> {
+        self.large_files.lock().await
+    }
+
     /// Commits a change. `step` plans it against a given configuration.
-    pub(super) async fn commit_change<F>(
+    pub(super) async fn commit<F>(
         &self,
         by: &Actor,
         step: impl Fn(Arc<Catalog>) -> F,
@@ -130,18 +167,7 @@ impl AdminState {
     pub(super) async fn content(&self, epoch: Epoch) -> Result<Option<Catalog>, AdminError> {
         let (history, catalog) =
             self.consensus.read(|state| (state.history().clone(), state.shared_catalog()));
-        self.compute(move || history.content(&catalog, epoch)).await
-    }
-
-    /// Runs work whose duration grows with the configuration on the compute pool.
-    pub(super) async fn compute<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, AdminError> {
-        self.host
-            .compute(work)
-            .await
-            .map_err(|_gone| AdminError::internal("the request's work was interrupted"))
+        compute(&self.host, move || history.content(&catalog, epoch)).await
     }
 
     fn change_response(&self, reply: CommandReply, text: String) -> Result<api::ChangeResponse, AdminError> {
@@ -164,6 +190,88 @@ impl AdminState {
                 Err(AdminError::internal("the log returned a reply of an unexpected type"))
             }
         }
+    }
+
+    /// Returns the current configuration with a linearizable read.
+    pub(super) async fn current(&self) -> Result<Arc<Catalog>, AdminError> {
+        self.consensus.read_index_for_change().await?;
+        Ok(self.consensus.read(central_core::ReplicatedState::shared_catalog))
+    }
+
+    /// Refuses a further epoch to a caller who may change only tenants that have reached the limit together. Each epoch
+    /// makes other callers' plans outdated. The count is taken from the history of epochs, so all nodes and callers share it.
+    async fn check_epoch_rate(&self, by: &Actor, current: &Arc<Catalog>) -> Result<(), AdminError> {
+        let reach = by.grants_in(current).reach(Permission::ChangeConfig);
+        if reach == Reach::Mesh {
+            return Ok(());
+        }
+        let (history, newest) =
+            self.consensus.read(|state| (state.history().clone(), state.shared_catalog()));
+        let now = self.consensus.wall();
+        let author = by.name.clone();
+        let counting = compute(&self.host, move || {
+            let recent: Vec<_> =
+                history.records().filter(|record| now.since(record.at) < EPOCH_WINDOW).collect();
+            if recent.len() < MAX_EPOCHS {
+                return None;
+            }
+            let own = visible_change_counts(&reach, &history, &newest);
+            let mut counted =
+                recent.iter().rev().filter(|record| record.by == author || own.contains_key(&record.epoch));
+            counted.nth(MAX_EPOCHS - 1).map(|oldest| EPOCH_WINDOW.saturating_sub(now.since(oldest.at)))
+        });
+        let Some(wait) = counting.await? else { return Ok(()) };
+        let seconds = u32::try_from(wait.as_millis().div_ceil(1_000)).unwrap_or(u32::MAX);
+        let message = format!(
+            "nothing was changed: a tenant may have {MAX_EPOCHS} epochs in {} minutes; retry in {seconds} s, and put \
+             several changes into one `apply`",
+            EPOCH_WINDOW.as_secs() / 60
+        );
+        Err(AdminError::rate_limited(message).with_retry_after(seconds))
+    }
+
+    /// Proposes a command. A large configuration change is split into parts, so that grants can commit
+    /// between them and no entry outlasts a replication timeout.
+    pub(super) fn propose_change(
+        &self,
+        command: Command,
+    ) -> BoxFuture<'_, Result<CommandReply, ProposeError>> {
+        Box::pin(async move {
+            if let Command::ChangeCatalog(change) = command {
+                return self.propose_in_parts(change).await;
+            }
+            self.consensus.propose(command).await
+        })
+    }
+
+    async fn propose_in_parts(&self, mut change: CatalogChange) -> Result<CommandReply, ProposeError> {
+        let mut remaining = std::mem::take(&mut change.changes).into_iter();
+        let mut part = take_part(&mut remaining, PART_BYTES);
+        if remaining.as_slice().is_empty() {
+            return self
+                .consensus
+                .propose(Command::ChangeCatalog(CatalogChange { changes: part, ..change }))
+                .await;
+        }
+        let upload = self.host.random_u64();
+        let base = change.base;
+        let mut proposed = FuturesOrdered::new();
+        let mut parts = 0;
+        loop {
+            while !part.is_empty() && proposed.len() < MAX_PARTS_IN_FLIGHT {
+                let changes = Arc::new(std::mem::replace(&mut part, take_part(&mut remaining, PART_BYTES)));
+                let staged = StagedChange::Part { upload, base, index: parts, changes };
+                proposed.push_back(self.consensus.propose(Command::Staged(staged)));
+                parts += 1;
+            }
+            match proposed.next().await {
+                Some(Ok(CommandReply::Done)) => {}
+                Some(refused) => return refused,
+                None => break,
+            }
+        }
+        drop(remaining);
+        self.consensus.propose(Command::Staged(StagedChange::Commit { upload, parts, change })).await
     }
 }
 

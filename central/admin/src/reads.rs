@@ -15,6 +15,8 @@ use super::http::extract::QueryParams;
 use super::http::paging::QueryReader;
 use super::http::routes::RouteTable;
 use super::{ActorExtension, ApiResult, Json, SharedState};
+use crate::access::visible_catalog;
+use crate::audit::record_operation;
 
 pub(super) fn routes(table: &mut RouteTable) {
     table.add(routes::GET_CATALOG, catalog, Permission::ReadConfig);
@@ -53,7 +55,7 @@ async fn clocks(State(admin): SharedState) -> Json<api::ClocksResponse> {
 
 async fn accept_time(State(admin): SharedState) -> ApiResult<api::ClocksResponse> {
     admin.consensus.accept_time().await?;
-    admin.record_operation("clocks.accept", &admin.consensus.wall().as_millis().to_string());
+    record_operation(&admin, "clocks.accept", &admin.consensus.wall().as_millis().to_string());
     Ok(clocks(State(admin)).await)
 }
 
@@ -64,17 +66,17 @@ async fn catalog(State(admin): SharedState, Extension(by): ActorExtension) -> Re
     if by.grants.reach(Permission::ReadConfig) != Reach::Mesh {
         credentials.clear();
     }
-    let catalog = admin.visible_catalog(&by, &catalog).await?;
+    let catalog = visible_catalog(&admin, &by, &catalog).await?;
     let export =
         move || api::CatalogResponse { epoch: catalog.epoch, catalog: yaml::export(&catalog), credentials };
     admin.compute(move || Json(export()).into_response()).await
 }
 
 async fn export(State(admin): SharedState, Extension(by): ActorExtension) -> Result<Response, AdminError> {
-    let _one_at_a_time = admin.large_files.lock().await;
+    let _one_at_a_time = admin.changes.lock_large_files().await;
     admin.consensus.read_index().await?;
     let (catalog, level) = admin.consensus.read(|state| (state.shared_catalog(), state.level()));
-    let catalog = admin.visible_catalog(&by, &catalog).await?;
+    let catalog = visible_catalog(&admin, &by, &catalog).await?;
     let mut credentials: Vec<_> = admin.consensus.read(|state| state.credentials().keys().cloned().collect());
     let respond = move || {
         credentials.retain(|of| of.is_used_in(&catalog));

@@ -24,6 +24,7 @@ use super::http::routes::RouteTable;
 use super::members::audit;
 use super::removal::refusal;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
+use crate::sources::{ending_credentials, tracks_sources};
 
 const EDGE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_LOST_NAMES: usize = 1_024;
@@ -39,84 +40,80 @@ async fn recover(
     Extension(by): ActorExtension,
     JsonBody(request): JsonBody<api::RecoveryRequest>,
 ) -> ApiResult<api::RecoveryResponse> {
-    let done = Box::pin(admin.recover(&request, &by)).await;
+    let done = Box::pin(recover_mesh(&admin, &request, &by)).await;
     if !request.dry_run {
         audit(&by, "recover", "", &done);
     }
     done.map(Json)
 }
 
-impl AdminState {
-    async fn recover(
-        &self,
-        request: &api::RecoveryRequest,
-        by: &Actor,
-    ) -> Result<api::RecoveryResponse, AdminError> {
-        if request.lost.len() > MAX_LOST_NAMES {
-            return Err(AdminError::unprocessable(format!(
-                "lost: at most {MAX_LOST_NAMES} names are allowed"
-            )));
-        }
-        let _permit = self.begin_fan_out()?;
-        let survey = self.consensus.survey_members().await.map_err(|evidence| needless(&evidence))?;
-        let mut answers = self.survey_edges(self.edge_nodes()).await;
-        // Sessions outlast the majority for a moment.
-        if answers.values().flatten().any(|contact| contact.is_attached) {
-            self.host.sleep(central_services::sessions::CONFIRMATION_TTL).await;
-            answers = self.survey_edges(self.edge_nodes()).await;
-        }
-        check_edges(&answers, survey.era, by)?;
-        let edges: BTreeSet<Name> = answers
-            .iter()
-            .filter(|(_edge, answer)| answer.is_ok())
-            .map(|(edge, _answer)| edge.clone())
-            .collect();
-        let lost = self.consensus.read(|state| {
-            let surveyed = survey.survivors.values().chain(&survey.silent).map(|node| &node.name).collect();
-            let mut silent = unsurveyed_members(state, &surveyed, &answers, &request.lost)?;
-            silent.extend(survey.silent.iter().map(|node| node.name.clone()));
-            lost_nodes(state, &survey, &silent, &edges, &request.lost)
-        })?;
-        let is_silent =
-            |edge: &&Name| !edges.contains(*edge) && !lost.contains(&(Role::Edge, (*edge).clone()));
-        let names: Vec<Name> = lost.iter().map(|(_role, name)| name.clone()).collect();
-        let heir = (request.keep_credentials && self.tracks_sources()).then(|| by.principal.clone());
-        let response = api::RecoveryResponse {
-            credentials: if heir.is_some() { Vec::new() } else { self.ending_credentials(by, &names) },
-            leader: survey.newest.1.name.clone(),
-            survivors: survey.survivors.values().map(|node| node.name.clone()).collect(),
-            lost: names,
-            silent_edges: answers.keys().filter(is_silent).cloned().collect(),
-            epoch: self.consensus.read(ReplicatedState::epoch),
-            edge_epoch: answers.values().flatten().map(|contact| contact.epoch).max(),
+async fn recover_mesh(
+    admin: &AdminState,
+    request: &api::RecoveryRequest,
+    by: &Actor,
+) -> Result<api::RecoveryResponse, AdminError> {
+    if request.lost.len() > MAX_LOST_NAMES {
+        return Err(AdminError::unprocessable(format!("lost: at most {MAX_LOST_NAMES} names are allowed")));
+    }
+    let _permit = admin.queries.begin()?;
+    let survey = admin.consensus.survey_members().await.map_err(|evidence| needless(&evidence))?;
+    let mut answers = survey_edges(admin, admin.queries.edge_nodes()).await;
+    // Sessions outlast the majority for a moment.
+    if answers.values().flatten().any(|contact| contact.is_attached) {
+        admin.host.sleep(central_services::sessions::CONFIRMATION_TTL).await;
+        answers = survey_edges(admin, admin.queries.edge_nodes()).await;
+    }
+    check_edges(&answers, survey.era, by)?;
+    let edges: BTreeSet<Name> =
+        answers.iter().filter(|(_edge, answer)| answer.is_ok()).map(|(edge, _answer)| edge.clone()).collect();
+    let lost = admin.consensus.read(|state| {
+        let surveyed = survey.survivors.values().chain(&survey.silent).map(|node| &node.name).collect();
+        let mut silent = unsurveyed_members(state, &surveyed, &answers, &request.lost)?;
+        silent.extend(survey.silent.iter().map(|node| node.name.clone()));
+        lost_nodes(state, &survey, &silent, &edges, &request.lost)
+    })?;
+    let is_silent = |edge: &&Name| !edges.contains(*edge) && !lost.contains(&(Role::Edge, (*edge).clone()));
+    let names: Vec<Name> = lost.iter().map(|(_role, name)| name.clone()).collect();
+    let heir = (request.keep_credentials && tracks_sources(&admin.consensus)).then(|| by.principal.clone());
+    let response = api::RecoveryResponse {
+        credentials: if heir.is_some() {
+            Vec::new()
+        } else {
+            ending_credentials(&admin.consensus, by, &names)
+        },
+        leader: survey.newest.1.name.clone(),
+        survivors: survey.survivors.values().map(|node| node.name.clone()).collect(),
+        lost: names,
+        silent_edges: answers.keys().filter(is_silent).cloned().collect(),
+        epoch: admin.consensus.read(ReplicatedState::epoch),
+        edge_epoch: answers.values().flatten().map(|contact| contact.epoch).max(),
+    };
+    if !request.dry_run {
+        let unfinished = |why: String| {
+            AdminError::conflict(format!(
+                "the recovery has not finished: {why}. See `portolan status`, and repeat it"
+            ))
         };
-        if !request.dry_run {
-            let unfinished = |why: String| {
-                AdminError::conflict(format!(
-                    "the recovery has not finished: {why}. See `portolan status`, and repeat it"
-                ))
-            };
-            let regions = self.webhooks.known_regions();
-            self.consensus.recover(survey, edges, lost, heir).await.map_err(unfinished)?;
-            self.consensus.read_index().await.map_err(|error| unfinished(error.to_string()))?;
-            self.webhooks.report_removed(&regions).await;
-        }
-        Ok(response)
+        let regions = admin.webhooks.known_regions();
+        admin.consensus.recover(survey, edges, lost, heir).await.map_err(unfinished)?;
+        admin.consensus.read_index().await.map_err(|error| unfinished(error.to_string()))?;
+        admin.webhooks.report_removed(&regions).await;
     }
+    Ok(response)
+}
 
-    /// Asks edges about their contact with central.
-    pub(super) async fn survey_edges(&self, edges: Vec<NodeAddr>) -> EdgeAnswers {
-        let answers = join_all(edges.iter().map(|edge| self.ask_contact(edge))).await;
-        edges.into_iter().map(|edge| edge.name).zip(answers).collect()
-    }
+/// Asks edges about their contact with central.
+pub(super) async fn survey_edges(admin: &AdminState, edges: Vec<NodeAddr>) -> EdgeAnswers {
+    let answers = join_all(edges.iter().map(|edge| ask_contact(admin, edge))).await;
+    edges.into_iter().map(|edge| edge.name).zip(answers).collect()
+}
 
-    async fn ask_contact(&self, edge: &NodeAddr) -> Result<CentralContact, MeshError> {
-        let links = &self.overview.links;
-        redial(&self.host, links, edge).await?;
-        let query = serde_json::to_string(&EdgeQuery::CentralContact).unwrap_or_default();
-        let reply = links.request(edge, &EDGE_QUERY, &query, EDGE_TIMEOUT).await?;
-        serde_json::from_str(&reply).map_err(|error| MeshError::Closed(error.to_string()))
-    }
+async fn ask_contact(admin: &AdminState, edge: &NodeAddr) -> Result<CentralContact, MeshError> {
+    let links = &admin.overview.links;
+    redial(&admin.host, links, edge).await?;
+    let query = serde_json::to_string(&EdgeQuery::CentralContact).unwrap_or_default();
+    let reply = links.request(edge, &EDGE_QUERY, &query, EDGE_TIMEOUT).await?;
+    serde_json::from_str(&reply).map_err(|error| MeshError::Closed(error.to_string()))
 }
 
 /// Refuses if an edge knows of another cluster, or knows that the caller is revoked.

@@ -6,6 +6,7 @@ use axum::Extension;
 use axum::extract::State;
 use base::RegionName;
 use central_api::{self as api, routes};
+use central_consensus::Consensus;
 use central_core::access::Permission;
 use central_core::catalog::rename::RegionRename;
 use central_core::regions::{LatchCause, Rollout, SteerCommand};
@@ -47,7 +48,7 @@ async fn drain(
     PathParams(site): PathParams<SiteName>,
     JsonBody(request): JsonBody<api::SiteOrderRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    admin.order(&by, "drain", OrderKind::Drain, site, request).await
+    give_order(&admin, &by, "drain", OrderKind::Drain, site, request).await
 }
 
 async fn shift(
@@ -56,7 +57,7 @@ async fn shift(
     PathParams(site): PathParams<SiteName>,
     JsonBody(request): JsonBody<api::SiteOrderRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    admin.order(&by, "shift", OrderKind::Shift, site, request).await
+    give_order(&admin, &by, "shift", OrderKind::Shift, site, request).await
 }
 
 async fn latch(
@@ -67,7 +68,14 @@ async fn latch(
 ) -> ApiResult<api::RegionsResponse> {
     let api::SiteLatchRequest { model, replica } = request;
     let latch = Latch { site, model, replica };
-    admin.steer(&by, "latch", &latch.to_string(), SteerCommand::Latch(latch, LatchCause::Operator)).await?;
+    commit_steering(
+        &admin.consensus,
+        &by,
+        "latch",
+        &latch.to_string(),
+        SteerCommand::Latch(latch, LatchCause::Operator),
+    )
+    .await?;
     Ok(Json(admin.regions.overview()))
 }
 
@@ -79,7 +87,7 @@ async fn return_site(
 ) -> ApiResult<api::RegionsResponse> {
     let api::SiteReturnRequest { model } = request;
     let what = model.as_ref().map_or_else(|| site.to_string(), |model| format!("{model} at {site}"));
-    admin.steer(&by, "return", &what, SteerCommand::Return(site, model)).await?;
+    commit_steering(&admin.consensus, &by, "return", &what, SteerCommand::Return(site, model)).await?;
     Ok(Json(admin.regions.overview()))
 }
 
@@ -91,7 +99,8 @@ async fn rename(
 ) -> ApiResult<api::ChangeResponse> {
     let what = format!("{from} to {to}");
     let rename = RegionRename { from, to };
-    let done = admin.commit_change(&by, |_current| std::future::ready(admin.plan_rename(&by, &rename))).await;
+    let done =
+        admin.changes.commit(&by, |_current| std::future::ready(plan_rename(&admin, &by, &rename))).await;
     super::catalog::audit(&by, "rename region", &what, &done);
     done.map(Json)
 }
@@ -111,14 +120,14 @@ async fn apply(
     Extension(by): ActorExtension,
     JsonBody(rollout): JsonBody<Rollout>,
 ) -> ApiResult<api::PlacementResponse> {
-    admin
-        .steer(
-            &by,
-            "apply placement",
-            &format!("{} moves", rollout.waves.iter().flatten().count()),
-            SteerCommand::Place(rollout),
-        )
-        .await?;
+    commit_steering(
+        &admin.consensus,
+        &by,
+        "apply placement",
+        &format!("{} moves", rollout.waves.iter().flatten().count()),
+        SteerCommand::Place(rollout),
+    )
+    .await?;
     Ok(Json(admin.regions.placement()))
 }
 
@@ -128,65 +137,71 @@ async fn auto(
     JsonBody(request): JsonBody<api::AutoPlacementRequest>,
 ) -> ApiResult<api::PlacementResponse> {
     let api::AutoPlacementRequest { on } = request;
-    admin.steer(&by, "automatic placement", if on { "on" } else { "off" }, SteerCommand::Auto(on)).await?;
+    commit_steering(
+        &admin.consensus,
+        &by,
+        "automatic placement",
+        if on { "on" } else { "off" },
+        SteerCommand::Auto(on),
+    )
+    .await?;
     Ok(Json(admin.regions.placement()))
 }
 
-impl AdminState {
-    fn plan_rename(&self, by: &Actor, rename: &RegionRename) -> Result<ChangeStep, AdminError> {
-        let RegionRename { from, to } = rename;
-        let text = format!("region {from} has the name {to}");
-        if from == to || self.consensus.read(|state| state.renamed_regions().get(from) == Some(to)) {
-            return Ok(ChangeStep::Unchanged(text));
-        }
-        // An edge that still has the old name would delete the content that its region may no longer keep.
-        if self.regions.reports.lock().reporting(self.host.now()) > 0 {
-            return Err(AdminError::conflict(format!(
-                "an edge is running; stop the gateway, and start it with `portolan serve --region {to}`"
-            )));
-        }
-        Ok(ChangeStep::Propose(Command::RenameRegion(Box::new((rename.clone(), by.name.clone()))), text))
+fn plan_rename(admin: &AdminState, by: &Actor, rename: &RegionRename) -> Result<ChangeStep, AdminError> {
+    let RegionRename { from, to } = rename;
+    let text = format!("region {from} has the name {to}");
+    if from == to || admin.consensus.read(|state| state.renamed_regions().get(from) == Some(to)) {
+        return Ok(ChangeStep::Unchanged(text));
     }
+    // An edge that still has the old name would delete the content that its region may no longer keep.
+    if admin.regions.reports.lock().reporting(admin.host.now()) > 0 {
+        return Err(AdminError::conflict(format!(
+            "an edge is running; stop the gateway, and start it with `portolan serve --region {to}`"
+        )));
+    }
+    Ok(ChangeStep::Propose(Command::RenameRegion(Box::new((rename.clone(), by.name.clone()))), text))
+}
 
-    async fn order(
-        &self,
-        by: &Actor,
-        action: &str,
-        kind: OrderKind,
-        site: SiteName,
-        request: api::SiteOrderRequest,
-    ) -> ApiResult<api::RegionsResponse> {
-        let span = request.for_s.map(Duration::from_secs);
-        if span.is_some_and(|span| span.is_zero() || span > TrafficOrder::MAX_DURATION) {
-            return Err(AdminError::bad_request("an order must last between 1 second and 72 hours"));
-        }
-        self.steer(
-            by,
-            action,
-            &site.to_string(),
-            SteerCommand::Order { site, kind, span, force: request.force },
-        )
-        .await?;
-        Ok(Json(self.regions.overview()))
+async fn give_order(
+    admin: &AdminState,
+    by: &Actor,
+    action: &str,
+    kind: OrderKind,
+    site: SiteName,
+    request: api::SiteOrderRequest,
+) -> ApiResult<api::RegionsResponse> {
+    let span = request.for_s.map(Duration::from_secs);
+    if span.is_some_and(|span| span.is_zero() || span > TrafficOrder::MAX_DURATION) {
+        return Err(AdminError::bad_request("an order must last between 1 second and 72 hours"));
     }
+    commit_steering(
+        &admin.consensus,
+        by,
+        action,
+        &site.to_string(),
+        SteerCommand::Order { site, kind, span, force: request.force },
+    )
+    .await?;
+    Ok(Json(admin.regions.overview()))
+}
 
-    async fn steer(
-        &self,
-        by: &Actor,
-        action: &str,
-        what: &str,
-        steer: SteerCommand,
-    ) -> Result<(), AdminError> {
-        let done = match self.consensus.propose(Command::Steer(steer)).await {
-            Ok(CommandReply::Refused(refusal)) => Err(refusal.into()),
-            Ok(_done) => Ok(()),
-            Err(error) => Err(error.into()),
-        };
-        audit(by, action, what, &done);
-        // Catch up so that the response shows the change. The change is committed even if this read fails.
-        if done.is_ok() {
-            drop(self.consensus.read_index().await);
-        }
-        done
+async fn commit_steering(
+    consensus: &Consensus,
+    by: &Actor,
+    action: &str,
+    what: &str,
+    steer: SteerCommand,
+) -> Result<(), AdminError> {
+    let done = match consensus.propose(Command::Steer(steer)).await {
+        Ok(CommandReply::Refused(refusal)) => Err(refusal.into()),
+        Ok(_done) => Ok(()),
+        Err(error) => Err(error.into()),
+    };
+    audit(by, action, what, &done);
+    // Catch up so that the response shows the change. The change is committed even if this read fails.
+    if done.is_ok() {
+        drop(consensus.read_index().await);
     }
+    done
 }

@@ -29,7 +29,7 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<Vec<api::ReplicaTokenRow>> {
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     Ok(Json(catalog.models.values().flat_map(|model| tokens(model).map(|token| row(model, token))).collect()))
 }
 
@@ -39,7 +39,7 @@ async fn create(
     JsonBody(request): JsonBody<api::ReplicaTokenRequest>,
 ) -> ApiResult<api::CreatedReplicaToken> {
     let model = request.model.clone();
-    let done = admin.create_replica_token(request, &by).await;
+    let done = create_replica_token(&admin, request, &by).await;
     let name = done.as_ref().map(|created| format!("{} of ", created.name)).unwrap_or_default();
     audit(&by, "create replica token", &format!("{name}{model}"), &done);
     done.map(Json)
@@ -50,7 +50,7 @@ async fn revoke(
     Extension(by): ActorExtension,
     JsonBody(request): JsonBody<api::RevokeReplicaTokenRequest>,
 ) -> ApiResult<api::ReplicaTokenRow> {
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     let found = catalog
         .models
         .get(&request.model)
@@ -63,54 +63,50 @@ async fn revoke(
     })?;
     let command =
         RegistrationCommand::RevokeToken { model: request.model, token: token.hash, by: by.name.clone() };
-    let done = admin.change_registrations(command).await;
+    let done = change_registrations(&admin, command).await;
     audit(&by, "revoke replica token", &format!("{} of {}", token.name, model.name), &done);
     done.map(|()| Json(row(model, token)))
 }
 
-impl AdminState {
-    async fn create_replica_token(
-        &self,
-        request: api::ReplicaTokenRequest,
-        by: &Actor,
-    ) -> Result<api::CreatedReplicaToken, AdminError> {
-        let api::ReplicaTokenRequest { model, name, regions, networks, domains } = request;
-        if regions.len().max(networks.len()).max(domains.len()) > MAX_RESTRICTIONS {
-            return Err(AdminError::unprocessable(format!(
-                "a token may have at most {MAX_RESTRICTIONS} regions, networks and domains each"
-            )));
-        }
-        let networks =
-            networks.iter().map(|text| text.parse::<AddressRange>().map(|range| range.to_string()));
-        let networks = networks.collect::<Result<_, _>>().map_err(AdminError::unprocessable)?;
-        let domains = domains
-            .iter()
-            .map(|text| parse_domain(text))
-            .collect::<Result<_, _>>()
-            .map_err(AdminError::unprocessable)?;
-        if !self.current().await?.models.contains_key(&model) {
-            return Err(AdminError::not_found(format!(
-                "no model {model}; apply it first, with `registration: {{}}`"
-            )));
-        }
-        let secret =
-            format!("{TOKEN_PREFIX}{:032x}{:032x}", self.host.random_u128(), self.host.random_u128());
-        let hash = hash(secret.as_bytes());
-        let name = name
-            .map_or_else(|| token_id(&hash).parse(), Ok)
-            .map_err(|bad| AdminError::internal(format!("a token's name {bad}")))?;
-        let by = by.name.clone();
-        let issued = self.consensus.wall();
-        let token = RegistrationToken { name: name.clone(), hash, regions, networks, domains, by, issued };
-        self.change_registrations(RegistrationCommand::IssueToken { model: model.clone(), token }).await?;
-        Ok(api::CreatedReplicaToken { model, name, token: secret })
+async fn create_replica_token(
+    admin: &AdminState,
+    request: api::ReplicaTokenRequest,
+    by: &Actor,
+) -> Result<api::CreatedReplicaToken, AdminError> {
+    let api::ReplicaTokenRequest { model, name, regions, networks, domains } = request;
+    if regions.len().max(networks.len()).max(domains.len()) > MAX_RESTRICTIONS {
+        return Err(AdminError::unprocessable(format!(
+            "a token may have at most {MAX_RESTRICTIONS} regions, networks and domains each"
+        )));
     }
+    let networks = networks.iter().map(|text| text.parse::<AddressRange>().map(|range| range.to_string()));
+    let networks = networks.collect::<Result<_, _>>().map_err(AdminError::unprocessable)?;
+    let domains = domains
+        .iter()
+        .map(|text| parse_domain(text))
+        .collect::<Result<_, _>>()
+        .map_err(AdminError::unprocessable)?;
+    if !admin.changes.current().await?.models.contains_key(&model) {
+        return Err(AdminError::not_found(format!(
+            "no model {model}; apply it first, with `registration: {{}}`"
+        )));
+    }
+    let secret = format!("{TOKEN_PREFIX}{:032x}{:032x}", admin.host.random_u128(), admin.host.random_u128());
+    let hash = hash(secret.as_bytes());
+    let name = name
+        .map_or_else(|| token_id(&hash).parse(), Ok)
+        .map_err(|bad| AdminError::internal(format!("a token's name {bad}")))?;
+    let by = by.name.clone();
+    let issued = admin.consensus.wall();
+    let token = RegistrationToken { name: name.clone(), hash, regions, networks, domains, by, issued };
+    change_registrations(admin, RegistrationCommand::IssueToken { model: model.clone(), token }).await?;
+    Ok(api::CreatedReplicaToken { model, name, token: secret })
+}
 
-    async fn change_registrations(&self, command: RegistrationCommand) -> Result<(), AdminError> {
-        match self.regions.propose_registration(command).await? {
-            CommandReply::Refused(why) => Err(why.into()),
-            _done => Ok(()),
-        }
+async fn change_registrations(admin: &AdminState, command: RegistrationCommand) -> Result<(), AdminError> {
+    match admin.regions.propose_registration(command).await? {
+        CommandReply::Refused(why) => Err(why.into()),
+        _done => Ok(()),
     }
 }
 

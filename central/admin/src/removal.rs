@@ -7,6 +7,7 @@ use axum::Extension;
 use axum::extract::State;
 use base::{Name, RegionName, Role};
 use central_api::{self as api, routes};
+use central_consensus::Consensus;
 use central_core::access::Permission;
 use central_core::regions::SteerCommand;
 use central_core::removal::{MemberStep, NodeSet, Removal, RemovalCommand, stranded_calls};
@@ -19,7 +20,10 @@ use super::http::extract::JsonBody;
 use super::http::routes::RouteTable;
 use super::members::audit;
 use super::{Actor, ActorExtension, AdminState, ApiResult, Json, SharedState};
+use crate::evacuation::{force_move, plan_move};
 use crate::machine_removal::member_step;
+use crate::recovery::survey_edges;
+use crate::sources::{ending_credentials, keep_caller};
 
 /// The time in which a drain moves all traffic.
 const DRAIN_DURATION: Duration = Duration::from_secs(30);
@@ -55,15 +59,15 @@ async fn begin(
     admin.consensus.read_index_for_change().await?;
     let node = admin.overview.links.endpoint().identity().node;
     let (mut response, nodes) = admin.consensus.read(|state| resolve(state, &request, node))?;
-    response.credentials = admin.ending_credentials(&by, &response.members);
+    response.credentials = ending_credentials(&admin.consensus, &by, &response.members);
     if !nodes.is_empty() {
-        let done = Box::pin(admin.begin_removal(&by, &request, &response, nodes)).await;
+        let done = Box::pin(begin_removal(&admin, &by, &request, &response, nodes)).await;
         if !request.dry_run {
             audit(&by, "remove", &response.target, &done);
         }
         done?;
     } else if request.force && !request.dry_run {
-        admin.force_move(&response.target).await?;
+        force_move(&admin.consensus, &response.target).await?;
     }
     Ok(Json(response))
 }
@@ -99,80 +103,85 @@ fn resolve(
     ))
 }
 
-impl AdminState {
-    async fn begin_removal(
-        &self,
-        by: &Actor,
-        request: &api::RemovalRequest,
-        api::RemovalResponse { target, members, .. }: &api::RemovalResponse,
-        nodes: NodeSet,
-    ) -> Result<(), AdminError> {
-        let mut edges = self.edge_nodes();
-        edges.retain(|edge| nodes.contains(&(Role::Edge, edge.name.clone())));
-        let (central, (mut running_edges, _keys), answers) =
-            join3(self.overview.members(), self.overview.attached_edges_and_keys(), self.survey_edges(edges))
-                .await;
-        running_edges
-            .extend(answers.into_iter().filter(|(_edge, answer)| answer.is_ok()).map(|(edge, _answer)| edge));
-        running_edges.retain(|edge| nodes.contains(&(Role::Edge, edge.clone())));
-        let mut leaving = nodes.clone();
-        self.consensus.read(|state| {
-            leaving.extend(state.registry().removals.values().flat_map(|other| other.nodes.clone()));
-        });
+async fn begin_removal(
+    admin: &AdminState,
+    by: &Actor,
+    request: &api::RemovalRequest,
+    api::RemovalResponse { target, members, .. }: &api::RemovalResponse,
+    nodes: NodeSet,
+) -> Result<(), AdminError> {
+    let mut edges = admin.queries.edge_nodes();
+    edges.retain(|edge| nodes.contains(&(Role::Edge, edge.name.clone())));
+    let (central, (mut running_edges, _keys), answers) =
+        join3(admin.overview.members(), admin.overview.attached_edges_and_keys(), survey_edges(admin, edges))
+            .await;
+    running_edges
+        .extend(answers.into_iter().filter(|(_edge, answer)| answer.is_ok()).map(|(edge, _answer)| edge));
+    running_edges.retain(|edge| nodes.contains(&(Role::Edge, edge.clone())));
+    let mut leaving = nodes.clone();
+    admin.consensus.read(|state| {
+        leaving.extend(state.registry().removals.values().flat_map(|other| other.nodes.clone()));
+    });
 
-        let member = central
-            .members
-            .iter()
-            .find(|row| row.reachable && nodes.contains(&(Role::Central, row.name.clone())));
-        match (&request.region, member.map(|row| &row.name).or_else(|| running_edges.first())) {
-            (Some(region), _running) => self.check_region(region, &leaving, request.force)?,
-            (None, Some(running)) => return Err(refusal(&format!("{running} is running; stop it first"))),
-            (None, None) => {}
-        }
-        if member_step(&central, &leaving) == MemberStep::Blocked {
-            return Err(refusal(&format!(
-                "without {target}, central would have no running majority; first start or replace the members that are down, \
-                 or add one with `portolan regions add`"
-            )));
-        }
-        let objects = self.plan_move(request, &nodes, &leaving).await.map_err(|why| refusal(&why))?;
-        if request.dry_run {
-            return Ok(());
-        }
-        self.keep_caller(by, members).await?;
-        let mut drained_at = self.consensus.wall();
-        if let Some(region) = request.region.clone().filter(|_region| !running_edges.is_empty()) {
-            let site = SiteName::Region(region);
-            let drain =
-                SteerCommand::Order { site, kind: OrderKind::Drain, span: None, force: request.force };
-            self.commit_removal_step(Command::Steer(drain)).await?;
-            drained_at = drained_at.plus(DRAIN_DURATION);
-        }
-        let removal = Removal { nodes, running_edges, region: request.region.clone(), drained_at, objects };
-        let begin = RemovalCommand::Begin(target.to_owned(), removal);
-        self.commit_removal_step(Command::Removal(Box::new(begin))).await
+    let member = central
+        .members
+        .iter()
+        .find(|row| row.reachable && nodes.contains(&(Role::Central, row.name.clone())));
+    match (&request.region, member.map(|row| &row.name).or_else(|| running_edges.first())) {
+        (Some(region), _running) => check_region(admin, region, &leaving, request.force)?,
+        (None, Some(running)) => return Err(refusal(&format!("{running} is running; stop it first"))),
+        (None, None) => {}
     }
-
-    fn check_region(&self, region: &RegionName, leaving: &NodeSet, force: bool) -> Result<(), AdminError> {
-        let staying =
-            self.edge_nodes().into_iter().filter(|edge| !leaving.contains(&(Role::Edge, edge.name.clone())));
-        let remaining: BTreeSet<RegionName> = staying.map(|edge| edge.region).collect();
-        if remaining.is_empty() {
-            return Err(refusal(&format!("{region} is the last region: no other has a running edge")));
-        }
-        match stranded_calls(&self.consensus.read(ReplicatedState::shared_catalog), region, &remaining) {
-            Some(calls) if !force => Err(refusal(&format!(
-                "without {region}, {calls} would have nowhere to go (use --force to do it anyway)"
-            ))),
-            Some(_) | None => Ok(()),
-        }
+    if member_step(&central, &leaving) == MemberStep::Blocked {
+        return Err(refusal(&format!(
+            "without {target}, central would have no running majority; first start or replace the members that are down, \
+             or add one with `portolan regions add`"
+        )));
     }
+    let objects = plan_move(admin, request, &nodes, &leaving).await.map_err(|why| refusal(&why))?;
+    if request.dry_run {
+        return Ok(());
+    }
+    keep_caller(&admin.consensus, by, members).await?;
+    let mut drained_at = admin.consensus.wall();
+    if let Some(region) = request.region.clone().filter(|_region| !running_edges.is_empty()) {
+        let site = SiteName::Region(region);
+        let drain = SteerCommand::Order { site, kind: OrderKind::Drain, span: None, force: request.force };
+        commit_removal_step(&admin.consensus, Command::Steer(drain)).await?;
+        drained_at = drained_at.plus(DRAIN_DURATION);
+    }
+    let removal = Removal { nodes, running_edges, region: request.region.clone(), drained_at, objects };
+    let begin = RemovalCommand::Begin(target.to_owned(), removal);
+    commit_removal_step(&admin.consensus, Command::Removal(Box::new(begin))).await
+}
 
-    async fn commit_removal_step(&self, command: Command) -> Result<(), AdminError> {
-        match self.consensus.propose(command).await? {
-            CommandReply::Refused(why) => Err(why.into()),
-            _done => Ok(()),
-        }
+fn check_region(
+    admin: &AdminState,
+    region: &RegionName,
+    leaving: &NodeSet,
+    force: bool,
+) -> Result<(), AdminError> {
+    let staying = admin
+        .queries
+        .edge_nodes()
+        .into_iter()
+        .filter(|edge| !leaving.contains(&(Role::Edge, edge.name.clone())));
+    let remaining: BTreeSet<RegionName> = staying.map(|edge| edge.region).collect();
+    if remaining.is_empty() {
+        return Err(refusal(&format!("{region} is the last region: no other has a running edge")));
+    }
+    match stranded_calls(&admin.consensus.read(ReplicatedState::shared_catalog), region, &remaining) {
+        Some(calls) if !force => Err(refusal(&format!(
+            "without {region}, {calls} would have nowhere to go (use --force to do it anyway)"
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+async fn commit_removal_step(consensus: &Consensus, command: Command) -> Result<(), AdminError> {
+    match consensus.propose(command).await? {
+        CommandReply::Refused(why) => Err(why.into()),
+        _done => Ok(()),
     }
 }
 

@@ -91,12 +91,12 @@ async fn search_sources(
     reach: &Reach,
     now: WallMs,
 ) -> Result<api::RequestsResponse, AdminError> {
-    let _permit = admin.begin_fan_out()?;
+    let _permit = admin.queries.begin()?;
     // One more row shows whether there is another page.
     let sought = SearchQuery { limit: query.limit + 1, ..query.clone() };
     let sent = RecentQuery::Search(sought.clone());
-    let mut replies = admin.fan_out_unless_silent::<SearchReply>(
-        admin.edge_nodes(),
+    let mut replies = admin.queries.fan_out_unless_silent::<SearchReply>(
+        admin.queries.edge_nodes(),
         &exchange::REQUESTS,
         &sent,
         SEARCH_TIMEOUT,

@@ -21,6 +21,7 @@ use super::secrets::vault_references;
 use super::{
     Actor, ActorExtension, AdminState, ApiResult, Json, MAX_FILES_BODY_BYTES, SharedState, parse_json,
 };
+use crate::access::authority_of;
 
 /// The time that Vault has for all new secrets of keys. The other revocations then proceed without them.
 const VAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +37,7 @@ async fn apply(
     Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<ChangeResponse> {
-    let _turn = admin.large_files.lock().await;
+    let _turn = admin.changes.lock_large_files().await;
     let parse = move || {
         parse_json(&body).map(|request: RevocationsRequest| (vault_references(&request.files), request))
     };
@@ -51,27 +52,29 @@ async fn apply(
         }
     }
     let request = Arc::new(request);
-    let done =
-        admin.commit_change(&by, |current| admin.revocation_step(&by, Arc::clone(&request), current)).await;
+    let done = admin
+        .changes
+        .commit(&by, |current| revocation_step(&admin, &by, Arc::clone(&request), current))
+        .await;
     let names: Vec<_> = request.files.iter().map(|file| file.name.as_str()).collect();
     audit(&by, "apply revocations", &names.join(" "), &done);
     done.map(Json)
 }
 
-impl AdminState {
-    async fn revocation_step(
-        &self,
-        by: &Actor,
-        request: Arc<RevocationsRequest>,
-        current: Arc<Catalog>,
-    ) -> Result<ChangeStep, AdminError> {
-        let authority = self.authority(by, &current);
-        let by = by.name.clone();
-        let now = self.consensus.wall();
-        let (revoked, level) = self.consensus.read(|state| (state.revoked(), state.level()));
-        let machines = self.consensus.read(|state| state.sources().machines.clone());
-        let hosts = Arc::clone(&self.allowed_hosts);
-        self.compute(move || {
+async fn revocation_step(
+    admin: &AdminState,
+    by: &Actor,
+    request: Arc<RevocationsRequest>,
+    current: Arc<Catalog>,
+) -> Result<ChangeStep, AdminError> {
+    let authority = authority_of(&admin.consensus, by, &current);
+    let by = by.name.clone();
+    let now = admin.consensus.wall();
+    let (revoked, level) = admin.consensus.read(|state| (state.revoked(), state.level()));
+    let machines = admin.consensus.read(|state| state.sources().machines.clone());
+    let hosts = Arc::clone(&admin.allowed_hosts);
+    admin
+        .compute(move || {
             // Neither a secret that was revoked since nor a malformed one may hide the other objects.
             let read = |secrets: &ResolvedSecrets| {
                 let options = ReadOptions { secrets, allow_unresolved: true };
@@ -104,5 +107,4 @@ impl AdminState {
             ))
         })
         .await?
-    }
 }

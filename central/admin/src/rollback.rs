@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base::Epoch;
 use central_api as api;
+use central_consensus::Consensus;
 use central_core::access::{self, Permission, Reach, WiderAccess};
 use central_core::catalog::limits::check_size;
 use central_core::plan::revert::{self, RevertError, RollbackScope};
@@ -16,28 +17,30 @@ use super::catalog::known;
 use super::http::error::AdminError;
 use super::propose::ChangeStep;
 use super::{Actor, AdminState};
+use crate::access::authority_of;
 
 /// Maximum number of settings that a message names.
 const MAX_LISTED: usize = 20;
 
-impl AdminState {
-    pub(super) async fn roll_back(
-        &self,
-        by: &Actor,
-        request: &api::RollbackRequest,
-    ) -> Result<api::ChangeResponse, AdminError> {
-        let (scope, to) = self.rollback_scope(by, request).await?;
-        let scope = &scope;
-        self.commit_change(by, |current| async move {
+pub(super) async fn commit_rollback(
+    admin: &AdminState,
+    by: &Actor,
+    request: &api::RollbackRequest,
+) -> Result<api::ChangeResponse, AdminError> {
+    let (scope, to) = rollback_scope(admin, by, request).await?;
+    let scope = &scope;
+    admin
+        .changes
+        .commit(by, |current| async move {
             let epoch = current.epoch;
             let step = match scope {
                 Some(scope) => {
-                    self.plan_revert(by, current, (scope.clone(), to), request.restore_access).await?
+                    plan_revert(admin, by, current, (scope.clone(), to), request.restore_access).await?
                 }
-                None => self.plan_rollback(by, current, to, request.restore_access).await?,
+                None => plan_rollback(admin, by, current, to, request.restore_access).await?,
             };
             if matches!(step, ChangeStep::Propose(..))
-                && let Some(base) = request.base.filter(|base| self.is_outdated(*base, epoch))
+                && let Some(base) = request.base.filter(|base| admin.changes.is_outdated(*base, epoch))
             {
                 let message = format!("planned on epoch {base}, but the current epoch is {epoch}");
                 return Err(AdminError::conflict(message));
@@ -45,34 +48,35 @@ impl AdminState {
             Ok(step)
         })
         .await
-    }
+}
 
-    /// The part to restore, unless it is everything, and its epoch. Both stay the same over repeated attempts.
-    async fn rollback_scope(
-        &self,
-        by: &Actor,
-        request: &api::RollbackRequest,
-    ) -> Result<(Option<RollbackScope>, Epoch), AdminError> {
-        if let (Some(to), None, None) = (request.to, request.change, &request.object) {
-            return Ok((None, to));
-        }
-        if request.change.is_some() == request.object.is_some() || request.change.and(request.to).is_some() {
-            return Err(AdminError::bad_request("give `to`, or `change`, or `object` with or without `to`"));
-        }
-        // Conflicts name the objects of any tenant.
-        if by.grants.reach(Permission::ReadConfig) != Reach::Mesh {
-            return Err(AdminError::forbidden("a partial rollback needs a role in the whole mesh"));
-        }
-        let current = self.current().await?;
-        let history = self.consensus.read(|state| state.history().clone());
-        let Some(object) = &request.object else {
-            let before = request.change.and_then(|epoch| epoch.0.checked_sub(1));
-            let before = before.ok_or_else(|| AdminError::not_found("the first change is epoch 1"))?;
-            return Ok((Some(RollbackScope::Change), Epoch(before)));
-        };
-        let id = parse_object(object)?;
-        let to = request.to;
-        self.compute(move || {
+/// The part to restore, unless it is everything, and its epoch. Both stay the same over repeated attempts.
+async fn rollback_scope(
+    admin: &AdminState,
+    by: &Actor,
+    request: &api::RollbackRequest,
+) -> Result<(Option<RollbackScope>, Epoch), AdminError> {
+    if let (Some(to), None, None) = (request.to, request.change, &request.object) {
+        return Ok((None, to));
+    }
+    if request.change.is_some() == request.object.is_some() || request.change.and(request.to).is_some() {
+        return Err(AdminError::bad_request("give `to`, or `change`, or `object` with or without `to`"));
+    }
+    // Conflicts name the objects of any tenant.
+    if by.grants.reach(Permission::ReadConfig) != Reach::Mesh {
+        return Err(AdminError::forbidden("a partial rollback needs a role in the whole mesh"));
+    }
+    let current = admin.changes.current().await?;
+    let history = admin.consensus.read(|state| state.history().clone());
+    let Some(object) = &request.object else {
+        let before = request.change.and_then(|epoch| epoch.0.checked_sub(1));
+        let before = before.ok_or_else(|| AdminError::not_found("the first change is epoch 1"))?;
+        return Ok((Some(RollbackScope::Change), Epoch(before)));
+    };
+    let id = parse_object(object)?;
+    let to = request.to;
+    admin
+        .compute(move || {
             let previous = revert::previous_epoch(&history, &current, &id);
             let before = previous.and_then(|epoch| history.content(&current, epoch));
             if to.is_none() && before.is_some_and(|before| before.object(&id).is_none()) {
@@ -86,143 +90,142 @@ impl AdminState {
             }
         })
         .await?
-    }
+}
 
-    async fn plan_rollback(
-        &self,
-        by: &Actor,
-        current: Arc<Catalog>,
-        to: Epoch,
-        restore_access: bool,
-    ) -> Result<ChangeStep, AdminError> {
-        let command = Command::Rollback { base: current.epoch, to, by: by.name.clone() };
-        // The state machine refuses an epoch that is not retained, and names those that are.
-        let Some(content) = self.content(to).await? else {
-            return Ok(ChangeStep::Propose(command, String::new()));
-        };
-        let (content, clauses) = self.authorize_content(by, &current, content, restore_access).await?;
-        let known = self.consensus.read(known);
-        let aborts = self.consensus.read(|state| !state.rollouts_undone_by_rollback(to).is_empty());
-        if aborts {
-            by.require(Permission::Operate)?;
-        }
-        let urls = self.restored_urls(by, None, to, &content)?;
-        if !self.compute(move || check_rollback(&current, content, &known)).await??
-            && !aborts
-            && urls.is_empty()
-        {
-            self.refuse_replaced_secrets(|epoch| epoch > to)?;
+async fn plan_rollback(
+    admin: &AdminState,
+    by: &Actor,
+    current: Arc<Catalog>,
+    to: Epoch,
+    restore_access: bool,
+) -> Result<ChangeStep, AdminError> {
+    let command = Command::Rollback { base: current.epoch, to, by: by.name.clone() };
+    // The state machine refuses an epoch that is not retained, and names those that are.
+    let Some(content) = admin.changes.content(to).await? else {
+        return Ok(ChangeStep::Propose(command, String::new()));
+    };
+    let (content, clauses) = authorize_content(admin, by, &current, content, restore_access).await?;
+    let known = admin.consensus.read(known);
+    let aborts = admin.consensus.read(|state| !state.rollouts_undone_by_rollback(to).is_empty());
+    if aborts {
+        by.require(Permission::Operate)?;
+    }
+    let urls = restored_urls(admin, by, None, to, &content)?;
+    if !admin.compute(move || check_rollback(&current, content, &known)).await?? && !aborts && urls.is_empty()
+    {
+        refuse_replaced_secrets(&admin.consensus, |epoch| epoch > to)?;
+        return Ok(ChangeStep::Unchanged(format!(
+            "the configuration of epoch {to} is already in force{clauses}"
+        )));
+    }
+    Ok(ChangeStep::Propose(command, format!("the configuration of epoch {to} is in force again{clauses}")))
+}
+
+async fn plan_revert(
+    admin: &AdminState,
+    by: &Actor,
+    current: Arc<Catalog>,
+    (scope, to): (RollbackScope, Epoch),
+    restore_access: bool,
+) -> Result<ChangeStep, AdminError> {
+    let what = match &scope {
+        RollbackScope::Change => format!("the change of epoch {}", to.0.saturating_add(1)),
+        RollbackScope::Object(id) => format!("{id} to epoch {to}"),
+    };
+    let (history, context) = admin.consensus.read(|state| (state.history().clone(), known(state)));
+    let now = Arc::clone(&current);
+    let part = scope.clone();
+    let content = admin.compute(move || revert::reverted(&history, &now, (&part, to), &context)).await?;
+    let content = content.map_err(refusal)?;
+    let (content, clauses) = authorize_content(admin, by, &current, content, restore_access).await?;
+    let urls = restored_urls(admin, by, Some(&scope), to, &content)?;
+    if scope == RollbackScope::Change {
+        refuse_replaced_secrets(&admin.consensus, |epoch| epoch.0 == to.0.saturating_add(1))?;
+    }
+    let known = admin.consensus.read(known);
+    let by = by.name.clone();
+    admin.compute(move || -> Result<ChangeStep, AdminError> {
+        if !check_rollback(&current, content.clone(), &known)? && urls.is_empty() {
             return Ok(ChangeStep::Unchanged(format!(
-                "the configuration of epoch {to} is already in force{clauses}"
+                "nothing to roll back; secrets, minted keys, issuers and role bindings always stay{clauses}"
             )));
         }
-        Ok(ChangeStep::Propose(
-            command,
-            format!("the configuration of epoch {to} is in force again{clauses}"),
-        ))
-    }
-
-    async fn plan_revert(
-        &self,
-        by: &Actor,
-        current: Arc<Catalog>,
-        (scope, to): (RollbackScope, Epoch),
-        restore_access: bool,
-    ) -> Result<ChangeStep, AdminError> {
-        let what = match &scope {
-            RollbackScope::Change => format!("the change of epoch {}", to.0.saturating_add(1)),
-            RollbackScope::Object(id) => format!("{id} to epoch {to}"),
+        let steps: String = CatalogDiff::between(&current, &content).steps.iter().map(ToString::to_string).collect();
+        let change = CatalogChange {
+            base: current.epoch,
+            changes: current.changes_to(&content),
+            credentials: urls,
+            by,
+            note: format!("rollback of {what}"),
         };
-        let (history, context) = self.consensus.read(|state| (state.history().clone(), known(state)));
-        let now = Arc::clone(&current);
-        let part = scope.clone();
-        let content = self.compute(move || revert::reverted(&history, &now, (&part, to), &context)).await?;
-        let content = content.map_err(refusal)?;
-        let (content, clauses) = self.authorize_content(by, &current, content, restore_access).await?;
-        let urls = self.restored_urls(by, Some(&scope), to, &content)?;
-        if scope == RollbackScope::Change {
-            self.refuse_replaced_secrets(|epoch| epoch.0 == to.0.saturating_add(1))?;
+        let command = Command::Revert(Box::new((to, change)));
+        Ok(ChangeStep::Propose(command, format!("{steps}rolled back {what}{clauses}")))
+    })
+    .await?
+}
+
+/// The earlier URLs that a rollback to `content` gives back to webhooks.
+fn restored_urls(
+    admin: &AdminState,
+    by: &Actor,
+    scope: Option<&RollbackScope>,
+    to: Epoch,
+    content: &Catalog,
+) -> Result<Vec<(CredentialId, SealedSecret)>, AdminError> {
+    let (history, earlier) =
+        admin.consensus.read(|state| (state.history().clone(), state.earlier_urls(to, content)));
+    let mut urls = Vec::new();
+    for (of, sealed) in earlier {
+        if !scope.map_or(Ok(true), |scope| scope.restores_url(&history, to, &of)).map_err(refusal)? {
+            continue;
         }
-        let known = self.consensus.read(known);
-        let by = by.name.clone();
-        self.compute(move || -> Result<ChangeStep, AdminError> {
-            if !check_rollback(&current, content.clone(), &known)? && urls.is_empty() {
-                return Ok(ChangeStep::Unchanged(format!(
-                    "nothing to roll back; secrets, minted keys, issuers and role bindings always stay{clauses}"
-                )));
-            }
-            let steps: String = CatalogDiff::between(&current, &content).steps.iter().map(ToString::to_string).collect();
-            let change = CatalogChange {
-                base: current.epoch,
-                changes: current.changes_to(&content),
-                credentials: urls,
-                by,
-                note: format!("rollback of {what}"),
-            };
-            let command = Command::Revert(Box::new((to, change)));
-            Ok(ChangeStep::Propose(command, format!("{steps}rolled back {what}{clauses}")))
-        })
-        .await?
-    }
-
-    /// The earlier URLs that a rollback to `content` gives back to webhooks.
-    fn restored_urls(
-        &self,
-        by: &Actor,
-        scope: Option<&RollbackScope>,
-        to: Epoch,
-        content: &Catalog,
-    ) -> Result<Vec<(CredentialId, SealedSecret)>, AdminError> {
-        let (history, earlier) =
-            self.consensus.read(|state| (state.history().clone(), state.earlier_urls(to, content)));
-        let mut urls = Vec::new();
-        for (of, sealed) in earlier {
-            if !scope.map_or(Ok(true), |scope| scope.restores_url(&history, to, &of)).map_err(refusal)? {
-                continue;
-            }
-            if !by.grants.is_mesh_admin() {
-                return Err(AdminError::forbidden("the rollback would change objects beyond your roles"));
-            }
-            if self.keys.as_ref().is_none_or(|keys| keys.open(&of, &sealed).is_err()) {
-                return Err(AdminError::conflict(format!(
-                    "nothing was changed: this node lacks the sealing key of the URL that webhook {} had in epoch {to}; add \
-                     that key again, or apply the earlier files",
-                    of.key
-                )));
-            }
-            urls.push((of, sealed));
+        if !by.grants.is_mesh_admin() {
+            return Err(AdminError::forbidden("the rollback would change objects beyond your roles"));
         }
-        Ok(urls)
+        if admin.keys.as_ref().is_none_or(|keys| keys.open(&of, &sealed).is_err()) {
+            return Err(AdminError::conflict(format!(
+                "nothing was changed: this node lacks the sealing key of the URL that webhook {} had in epoch {to}; add \
+                 that key again, or apply the earlier files",
+                of.key
+            )));
+        }
+        urls.push((of, sealed));
     }
+    Ok(urls)
+}
 
-    /// Refuses a rollback with nothing else to restore, if one of its epochs replaced a secret.
-    fn refuse_replaced_secrets(&self, is_undone: impl Fn(Epoch) -> bool) -> Result<(), AdminError> {
-        let replacing = self.consensus.read(|state| {
-            let mut records = state.history().records();
-            records
-                .find(|record| is_undone(record.epoch) && record.replaced_only_secrets())
-                .map(|record| record.epoch)
-        });
-        replacing.map_or(Ok(()), |epoch| {
-            Err(AdminError::conflict(format!(
-                "nothing was changed: epoch {epoch} replaced a secret, which no rollback restores; apply the earlier one again"
-            )))
-        })
-    }
+/// Refuses a rollback with nothing else to restore, if one of its epochs replaced a secret.
+fn refuse_replaced_secrets(
+    consensus: &Consensus,
+    is_undone: impl Fn(Epoch) -> bool,
+) -> Result<(), AdminError> {
+    let replacing = consensus.read(|state| {
+        let mut records = state.history().records();
+        records
+            .find(|record| is_undone(record.epoch) && record.replaced_only_secrets())
+            .map(|record| record.epoch)
+    });
+    replacing.map_or(Ok(()), |epoch| {
+        Err(AdminError::conflict(format!(
+            "nothing was changed: epoch {epoch} replaced a secret, which no rollback restores; apply the earlier one again"
+        )))
+    })
+}
 
-    /// The authorized result of a rollback, with the clauses that tell its effect on access.
-    async fn authorize_content(
-        &self,
-        by: &Actor,
-        current: &Arc<Catalog>,
-        mut content: Catalog,
-        restore_access: bool,
-    ) -> Result<(Catalog, String), AdminError> {
-        let history = self.consensus.read(|state| state.history().clone());
-        let authority = self.authority(by, current);
-        let hosts = Arc::clone(&self.allowed_hosts);
-        let current = Arc::clone(current);
-        self.compute(move || -> Result<(Catalog, String), AdminError> {
+/// The authorized result of a rollback, with the clauses that tell its effect on access.
+async fn authorize_content(
+    admin: &AdminState,
+    by: &Actor,
+    current: &Arc<Catalog>,
+    mut content: Catalog,
+    restore_access: bool,
+) -> Result<(Catalog, String), AdminError> {
+    let history = admin.consensus.read(|state| state.history().clone());
+    let authority = authority_of(&admin.consensus, by, current);
+    let hosts = Arc::clone(&admin.allowed_hosts);
+    let current = Arc::clone(current);
+    admin
+        .compute(move || -> Result<(Catalog, String), AdminError> {
             let kept_tenants = access::keep_minted_owners(&mut content, &current);
             let mut replaced = access::keep_withdrawn(&mut content, &current, &history);
             authority.authorize_rollback(&current, &content)?;
@@ -253,7 +256,6 @@ impl AdminState {
             Ok((content, clauses))
         })
         .await?
-    }
 }
 
 fn refusal(error: RevertError) -> AdminError {

@@ -6,6 +6,7 @@ use base::{Name, WallMs};
 use canary::Findings;
 use central_api as api;
 use central_api::{RolloutStatus, routes};
+use central_consensus::Consensus;
 use central_core::access::Permission;
 use central_core::rollouts::{
     RolloutChange, RolloutCommand, RolloutPhase, RolloutRecord, RolloutSpec, catalog, percent,
@@ -51,7 +52,7 @@ async fn list(State(admin): SharedState) -> ApiResult<api::RolloutsResponse> {
 
 async fn show(State(admin): SharedState, PathParams(name): PathParams<Name>) -> ApiResult<RolloutStatus> {
     admin.consensus.read_index().await?;
-    admin.rollout_status(&name)
+    rollout_status(&admin.consensus, &name)
 }
 
 async fn start(
@@ -62,12 +63,12 @@ async fn start(
     let name = request.name.clone();
     let starting = async {
         let spec = spec_of(request, admin.host.random_u64()).map_err(AdminError::unprocessable)?;
-        admin.store_rollout_models(&by, &spec).await?;
-        admin.commit_rollout(RolloutCommand::Start { spec, by: by.name.clone() }).await
+        store_rollout_models(&admin, &by, &spec).await?;
+        commit_rollout(&admin.consensus, RolloutCommand::Start { spec, by: by.name.clone() }).await
     };
     let done = starting.await;
     audit(&by, "start rollout", name.as_str(), &done);
-    done.and_then(|()| admin.rollout_status(&name))
+    done.and_then(|()| rollout_status(&admin.consensus, &name))
 }
 
 async fn set_share(
@@ -82,7 +83,7 @@ async fn set_share(
     let change = |record: &RolloutRecord| {
         Ok(RolloutChange { share, ..record.change_to(RolloutPhase::Paused, &by.name, note) })
     };
-    admin.change_rollout(&by, "set rollout share", &name, change).await
+    change_rollout(&admin.consensus, &by, "set rollout share", &name, change).await
 }
 
 async fn resume(
@@ -100,7 +101,7 @@ async fn resume(
             format!("resumed at {}", percent(record.share)),
         )),
     };
-    admin.change_rollout(&by, "resume rollout", &name, change).await
+    change_rollout(&admin.consensus, &by, "resume rollout", &name, change).await
 }
 
 async fn promote(
@@ -121,7 +122,7 @@ async fn promote(
         };
         Ok(record.change_to(RolloutPhase::Promoted, &by.name, note))
     };
-    admin.change_rollout(&by, "promote rollout", &name, change).await
+    change_rollout(&admin.consensus, &by, "promote rollout", &name, change).await
 }
 
 async fn abort(
@@ -133,71 +134,69 @@ async fn abort(
         let change = record.change_to(RolloutPhase::Aborted, &by.name, "aborted by an operator".to_owned());
         Ok(RolloutChange { base: None, ..change })
     };
-    admin.change_rollout(&by, "abort rollout", &name, change).await
+    change_rollout(&admin.consensus, &by, "abort rollout", &name, change).await
 }
 
-impl AdminState {
-    /// Stores the baseline and the canary, if only a wildcard serves them and the rollout can then start.
-    async fn store_rollout_models(&self, by: &Actor, spec: &RolloutSpec) -> Result<(), AdminError> {
-        let storing = self.commit_change(by, |current| async move {
-            let changes = central_core::plan::stored_copies(&current, &[&spec.baseline, &spec.canary]);
-            if changes.is_empty() {
-                return Ok(ChangeStep::Unchanged(String::new()));
-            }
-            if let Some(why) = catalog::start_error(&central_core::keys::applied(&current, &changes), spec) {
-                return Err(AdminError::conflict(why));
-            }
-            let note = format!("store the models of rollout {}", spec.name);
-            let change = CatalogChange {
-                base: current.epoch,
-                changes,
-                credentials: Vec::new(),
-                by: by.name.clone(),
-                note,
-            };
-            Ok(ChangeStep::Propose(Command::ChangeCatalog(change), String::new()))
-        });
-        storing.await.map(drop)
-    }
-
-    async fn change_rollout(
-        &self,
-        by: &Actor,
-        action: &str,
-        name: &Name,
-        change: impl FnOnce(&RolloutRecord) -> Result<RolloutChange, AdminError>,
-    ) -> ApiResult<RolloutStatus> {
-        let changing = async {
-            self.consensus.read_index_for_change().await?;
-            let record = self.consensus.read(|state| state.rollouts().get(name).cloned());
-            let change = change(record.as_deref().ok_or_else(|| no_rollout(name))?)?;
-            self.commit_rollout(RolloutCommand::Change(change)).await
+/// Stores the baseline and the canary, if only a wildcard serves them and the rollout can then start.
+async fn store_rollout_models(admin: &AdminState, by: &Actor, spec: &RolloutSpec) -> Result<(), AdminError> {
+    let storing = admin.changes.commit(by, |current| async move {
+        let changes = central_core::plan::stored_copies(&current, &[&spec.baseline, &spec.canary]);
+        if changes.is_empty() {
+            return Ok(ChangeStep::Unchanged(String::new()));
+        }
+        if let Some(why) = catalog::start_error(&central_core::keys::applied(&current, &changes), spec) {
+            return Err(AdminError::conflict(why));
+        }
+        let note = format!("store the models of rollout {}", spec.name);
+        let change = CatalogChange {
+            base: current.epoch,
+            changes,
+            credentials: Vec::new(),
+            by: by.name.clone(),
+            note,
         };
-        let done = changing.await;
-        audit(by, action, name.as_str(), &done);
-        done.and_then(|()| self.rollout_status(name))
-    }
+        Ok(ChangeStep::Propose(Command::ChangeCatalog(change), String::new()))
+    });
+    storing.await.map(drop)
+}
 
-    /// Commits a command, and waits until this node has applied it.
-    async fn commit_rollout(&self, command: RolloutCommand) -> Result<(), AdminError> {
-        for _try in 0..MAX_PROPOSALS {
-            match self.consensus.propose(Command::Rollout(Box::new(command.clone()))).await? {
-                CommandReply::Refused(CommandRejection::Conflict { .. }) => {}
-                CommandReply::Refused(refusal) => return Err(refusal.into()),
-                _committed => {
-                    let read = self.consensus.read_index().await.map(drop);
-                    return read.map_err(|error| AdminError::unknown(&error.to_string()));
-                }
+async fn change_rollout(
+    consensus: &Consensus,
+    by: &Actor,
+    action: &str,
+    name: &Name,
+    change: impl FnOnce(&RolloutRecord) -> Result<RolloutChange, AdminError>,
+) -> ApiResult<RolloutStatus> {
+    let changing = async {
+        consensus.read_index_for_change().await?;
+        let record = consensus.read(|state| state.rollouts().get(name).cloned());
+        let change = change(record.as_deref().ok_or_else(|| no_rollout(name))?)?;
+        commit_rollout(consensus, RolloutCommand::Change(change)).await
+    };
+    let done = changing.await;
+    audit(by, action, name.as_str(), &done);
+    done.and_then(|()| rollout_status(consensus, name))
+}
+
+/// Commits a command, and waits until this node has applied it.
+async fn commit_rollout(consensus: &Consensus, command: RolloutCommand) -> Result<(), AdminError> {
+    for _try in 0..MAX_PROPOSALS {
+        match consensus.propose(Command::Rollout(Box::new(command.clone()))).await? {
+            CommandReply::Refused(CommandRejection::Conflict { .. }) => {}
+            CommandReply::Refused(refusal) => return Err(refusal.into()),
+            _committed => {
+                let read = consensus.read_index().await.map(drop);
+                return read.map_err(|error| AdminError::unknown(&error.to_string()));
             }
         }
-        Err(AdminError::unavailable("the change repeatedly conflicted with other changes; try again"))
     }
+    Err(AdminError::unavailable("the change repeatedly conflicted with other changes; try again"))
+}
 
-    fn rollout_status(&self, name: &Name) -> ApiResult<RolloutStatus> {
-        let now = self.consensus.wall();
-        let found = self.consensus.read(|state| Some(status(state.rollouts().get(name)?, state, now)));
-        found.map(Json).ok_or_else(|| no_rollout(name))
-    }
+fn rollout_status(consensus: &Consensus, name: &Name) -> ApiResult<RolloutStatus> {
+    let now = consensus.wall();
+    let found = consensus.read(|state| Some(status(state.rollouts().get(name)?, state, now)));
+    found.map(Json).ok_or_else(|| no_rollout(name))
 }
 
 fn no_rollout(name: &Name) -> AdminError {

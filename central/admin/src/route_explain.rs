@@ -52,7 +52,7 @@ async fn explain(
         RouteQuery { key: key.hash, model, path, headers, body, country, at, epoch, balances: Vec::new() };
     edges.truncate(MAX_EDGES);
     for edge in &edges {
-        match admin.host.timeout(QUERY_TIMEOUT, admin.query_route(edge, query.clone())).await {
+        match admin.host.timeout(QUERY_TIMEOUT, query_route(&admin, edge, query.clone())).await {
             Ok(Ok(reply)) => {
                 let mut fields = with_caller(&reply.map_err(AdminError::unprocessable)?.json, &key)?;
                 filter_explanation(
@@ -70,19 +70,21 @@ async fn explain(
     Err(AdminError::unresponsive("none of these edges responded", &names))
 }
 
-impl AdminState {
-    /// Asks twice if budgets pay: the first answer names their accounts, and the second uses their balances.
-    async fn query_route(&self, edge: &NodeAddr, mut query: RouteQuery) -> Result<RouteReply, MeshError> {
-        let connection = self.overview.links.connect(edge).await?;
-        loop {
-            let (reply, _rest) = connection.send_request(&exchange::ROUTE_QUERY, &query).await?;
-            let Some(first) = reply.as_ref().ok().filter(|_| query.balances.is_empty()) else {
-                return Ok(reply);
-            };
-            query.balances = self.consensus.read(|state| balances(state, &first.accounts));
-            if query.balances.is_empty() {
-                return Ok(reply);
-            }
+/// Asks twice if budgets pay: the first answer names their accounts, and the second uses their balances.
+async fn query_route(
+    admin: &AdminState,
+    edge: &NodeAddr,
+    mut query: RouteQuery,
+) -> Result<RouteReply, MeshError> {
+    let connection = admin.overview.links.connect(edge).await?;
+    loop {
+        let (reply, _rest) = connection.send_request(&exchange::ROUTE_QUERY, &query).await?;
+        let Some(first) = reply.as_ref().ok().filter(|_| query.balances.is_empty()) else {
+            return Ok(reply);
+        };
+        query.balances = admin.consensus.read(|state| balances(state, &first.accounts));
+        if query.balances.is_empty() {
+            return Ok(reply);
         }
     }
 }

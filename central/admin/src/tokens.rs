@@ -6,6 +6,7 @@ use axum::Extension;
 use axum::extract::State;
 use base::{KeyHash, Name, WallMs};
 use central_api::{self as api, routes};
+use central_consensus::Consensus;
 use central_core::access::{
     AdminToken, AdminTokenCommand, Grant, Grants, Permission, Principal, Reach, TokenIdentity,
 };
@@ -91,7 +92,7 @@ async fn create(
     Extension(by): ActorExtension,
     JsonBody(request): JsonBody<api::CreateAdminTokenRequest>,
 ) -> ApiResult<api::CreatedAdminToken> {
-    let done = admin.create_admin_token(&by, &request).await;
+    let done = create_admin_token(&admin, &by, &request).await;
     audit(&by, "create admin token", &redact(request.name.as_str()), &done);
     done.map(Json)
 }
@@ -101,72 +102,73 @@ async fn revoke(
     Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
 ) -> ApiResult<api::AdminTokenRow> {
-    let done = admin.revoke_admin_token(&by, &name).await;
+    let done = revoke_admin_token(&admin, &by, &name).await;
     audit(&by, "revoke admin token", &redact(name.as_str()), &done);
     done.map(Json)
 }
 
-impl AdminState {
-    async fn create_admin_token(
-        &self,
-        by: &Actor,
-        request: &api::CreateAdminTokenRequest,
-    ) -> Result<api::CreatedAdminToken, AdminError> {
-        let lifetime_s = request.expires_in_s.unwrap_or(DEFAULT_LIFETIME_S);
-        if !(1..=MAX_LIFETIME_S).contains(&lifetime_s) {
-            return Err(AdminError::bad_request(format!(
-                "expires_in_s: must be 1 to {MAX_LIFETIME_S} (366 days)"
-            )));
-        }
-        let grant = requested_grant(request)?;
-        let catalog = self.current().await?;
-        let identity = delegate(&by.principal, request.name.clone(), grant, &catalog)?;
-        let created = self.consensus.wall();
-        let expires = created.plus(Duration::from_secs(lifetime_s));
-        let token = AdminToken { identity, created, expires, revoked: None, last_used: None };
-        let secret = new_secret(self.host.random_u128(), self.host.random_u128());
-        // The response needs no read after the commit, which could fail and lose the secret.
-        let shown = active_row(&catalog, &token);
-        let hash = mesh::join::hash(secret.as_bytes());
-        self.change_admin_tokens(AdminTokenCommand::Create(hash, Box::new(token))).await?;
-        Ok(api::CreatedAdminToken { secret, token: shown })
+async fn create_admin_token(
+    admin: &AdminState,
+    by: &Actor,
+    request: &api::CreateAdminTokenRequest,
+) -> Result<api::CreatedAdminToken, AdminError> {
+    let lifetime_s = request.expires_in_s.unwrap_or(DEFAULT_LIFETIME_S);
+    if !(1..=MAX_LIFETIME_S).contains(&lifetime_s) {
+        return Err(AdminError::bad_request(format!(
+            "expires_in_s: must be 1 to {MAX_LIFETIME_S} (366 days)"
+        )));
     }
+    let grant = requested_grant(request)?;
+    let catalog = admin.changes.current().await?;
+    let identity = delegate(&by.principal, request.name.clone(), grant, &catalog)?;
+    let created = admin.consensus.wall();
+    let expires = created.plus(Duration::from_secs(lifetime_s));
+    let token = AdminToken { identity, created, expires, revoked: None, last_used: None };
+    let secret = new_secret(admin.host.random_u128(), admin.host.random_u128());
+    // The response needs no read after the commit, which could fail and lose the secret.
+    let shown = active_row(&catalog, &token);
+    let hash = mesh::join::hash(secret.as_bytes());
+    change_admin_tokens(&admin.consensus, AdminTokenCommand::Create(hash, Box::new(token))).await?;
+    Ok(api::CreatedAdminToken { secret, token: shown })
+}
 
-    async fn revoke_admin_token(&self, by: &Actor, name: &Name) -> Result<api::AdminTokenRow, AdminError> {
-        let catalog = self.current().await?;
-        let now = self.consensus.wall();
-        let tokens = self.consensus.read(|state| state.admin_tokens().clone());
-        let found = tokens
-            .listed(now)
-            .find(|(_hash, token)| token.identity.name == *name && is_visible(by, token, &catalog));
-        let (hash, token) = found.ok_or_else(|| {
-            AdminError::not_found(format!(
-                "no token {}; `portolan auth tokens list` shows the names",
-                redact(name.as_str())
-            ))
-        })?;
-        let identity = &token.identity;
-        let grants = by.grants_in(&catalog);
-        let administers =
-            identity.tenant().map_or_else(|| grants.is_mesh_admin(), |tenant| grants.administers(tenant));
-        if !administers && !identity.creator.is_same_caller(&by.principal) {
-            return Err(AdminError::forbidden(format!(
-                "only its creator or an admin of its scope may revoke token {name}"
-            )));
-        }
-        self.change_admin_tokens(AdminTokenCommand::Revoke(*hash)).await?;
-        Ok(api::AdminTokenRow {
-            state: "revoked".to_owned(),
-            roles: Vec::new(),
-            ..active_row(&catalog, token)
-        })
+async fn revoke_admin_token(
+    admin: &AdminState,
+    by: &Actor,
+    name: &Name,
+) -> Result<api::AdminTokenRow, AdminError> {
+    let catalog = admin.changes.current().await?;
+    let now = admin.consensus.wall();
+    let tokens = admin.consensus.read(|state| state.admin_tokens().clone());
+    let found = tokens
+        .listed(now)
+        .find(|(_hash, token)| token.identity.name == *name && is_visible(by, token, &catalog));
+    let (hash, token) = found.ok_or_else(|| {
+        AdminError::not_found(format!(
+            "no token {}; `portolan auth tokens list` shows the names",
+            redact(name.as_str())
+        ))
+    })?;
+    let identity = &token.identity;
+    let grants = by.grants_in(&catalog);
+    let administers =
+        identity.tenant().map_or_else(|| grants.is_mesh_admin(), |tenant| grants.administers(tenant));
+    if !administers && !identity.creator.is_same_caller(&by.principal) {
+        return Err(AdminError::forbidden(format!(
+            "only its creator or an admin of its scope may revoke token {name}"
+        )));
     }
+    change_admin_tokens(&admin.consensus, AdminTokenCommand::Revoke(*hash)).await?;
+    Ok(api::AdminTokenRow { state: "revoked".to_owned(), roles: Vec::new(), ..active_row(&catalog, token) })
+}
 
-    pub(super) async fn change_admin_tokens(&self, command: AdminTokenCommand) -> Result<(), AdminError> {
-        match self.consensus.propose(Command::AdminToken(command)).await? {
-            CommandReply::Refused(why) => Err(why.into()),
-            _done => Ok(()),
-        }
+pub(super) async fn change_admin_tokens(
+    consensus: &Consensus,
+    command: AdminTokenCommand,
+) -> Result<(), AdminError> {
+    match consensus.propose(Command::AdminToken(command)).await? {
+        CommandReply::Refused(why) => Err(why.into()),
+        _done => Ok(()),
     }
 }
 

@@ -19,9 +19,8 @@ use axum::extract::State;
 use base::{RequestId, UserHash, WallMs};
 use central_core::access::{Permission, Reach};
 use central_core::keys::personal::NAME_PREFIX;
+use jiff::Timestamp;
 use ring::digest;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use usage_store::{DAY_MS, Dimension, HOUR_MS, ListingCursor, ReceiptQuery, UsageFilter, UsageQuery};
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::{Catalog, Key, Tenant};
@@ -253,10 +252,9 @@ pub(super) fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
         'h' => HOUR_MS,
         'd' => DAY_MS,
         _other => {
-            let parsed = OffsetDateTime::parse(text, &Rfc3339)
-                .or_else(|_no_timestamp| OffsetDateTime::parse(&format!("{text}T00:00:00Z"), &Rfc3339))
-                .map_err(|_bad| EXPECTED)?;
-            let ms = parsed.unix_timestamp_nanos().div_euclid(1_000_000);
+            let parsed =
+                text.parse::<Timestamp>().or_else(|_no_timestamp| format!("{text}T00:00:00Z").parse());
+            let ms = parsed.map_err(|_bad| EXPECTED)?.as_millisecond();
             return Ok(WallMs::from_millis(u64::try_from(ms).unwrap_or_default()));
         }
     };

@@ -95,29 +95,34 @@ impl NodeTasks {
             publish::send_heartbeats(host.clone(), consensus.clone(), sessions.clone(), published, until);
         let webhooks = Webhooks::new(&overview, node.integrations.webhooks(), metrics.events());
         let live = LiveView::new(&overview, &regions, &usage, stop);
+        let audit = AuditLog::new(&host, &consensus, node.keys.clone(), credentials.identity().mesh);
         let admin_state = Arc::new(AdminState {
+            changes: admin::ConfigChanges::new(host.clone(), consensus.clone(), Arc::clone(&metrics)),
+            backups: admin::BackupSender::new(node.config.data.clone()),
+            queries: admin::NodeQueries::new(consensus.clone(), overview.links.clone(), Arc::clone(&live)),
+            bearers: admin::BearerAuth::new(
+                host.clone(),
+                consensus.clone(),
+                sessions.clone(),
+                Arc::clone(&audit),
+            ),
             problems: ProblemList::new(&overview, &live, &webhooks, metrics.events()),
             webhooks,
             live,
             host: host.clone(),
             consensus: consensus.clone(),
             overview,
-            audit: AuditLog::new(&host, &consensus, node.keys.clone(), credentials.identity().mesh),
+            audit,
             keys: node.keys,
             integrations: node.integrations,
             allowed_hosts,
             metrics: Arc::clone(&metrics),
             usage: usage.clone(),
             regions,
-            large_files: tokio::sync::Mutex::default(),
-            backup_turn: Arc::default(),
-            fan_outs: tokio::sync::Semaphore::new(admin::MAX_FAN_OUTS),
             histograms: admin::HistogramCache::default(),
             live_searches: admin::LiveSearches::default(),
             rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
-            bearers: admin::BearerState::default(),
             console: admin::ConsoleState::new(node.console.as_ref()),
-            data: node.config.data.clone(),
         });
         let mut others = vec![
             host.spawn("publish", effect_publisher.run(node.events, publisher)).abort_on_drop(),

@@ -21,6 +21,7 @@ use wire::identity::machine_of_node;
 
 use crate::AdminState;
 use crate::http::error::AdminError;
+use crate::sources::{change_sources, tracks_sources};
 
 /// Maximum size of a request by a caller without a role in the whole mesh, in bytes. Parsing files takes about thirty
 /// times their size in memory.
@@ -98,10 +99,10 @@ async fn operator(admin: &AdminState, name: &Name, issued: WallMs) -> Result<Pri
     };
     // This node may not have applied the certificate's binding or its machine's join yet.
     if !admin.consensus.read(has_role) && admin.overview.sessions.has_quorum() {
-        admin.catch_up().await;
+        admin.bearers.catch_up().await;
     }
     if admin.consensus.read(|state| state.awaits_operator(name, issued)) {
-        Box::pin(admin.change_sources(SourceCommand::Admit(name.clone(), issued))).await?;
+        Box::pin(change_sources(&admin.consensus, SourceCommand::Admit(name.clone(), issued))).await?;
     }
     Ok(admin.consensus.read(|state| {
         let holder = state.certificate_holder(name);
@@ -180,7 +181,9 @@ fn refuse_lost_binding(
     let (Principal::Certificate(name), Some(CertificateIssued(issued))) = (principal, issued) else {
         return Ok(());
     };
-    if admin.tracks_sources() || !admin.consensus.read(|state| state.may_have_lost_binding(name, issued)) {
+    if tracks_sources(&admin.consensus)
+        || !admin.consensus.read(|state| state.may_have_lost_binding(name, issued))
+    {
         return Ok(());
     }
     let why =

@@ -15,19 +15,24 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use base::{GenerationCache, KeyHash, Mono, Name, WallMs};
 use central_api::{self as api, routes};
+use central_consensus::Consensus;
 use central_core::ReplicatedState;
 use central_core::access::{AdminTokenCommand, Permission, Principal};
 use central_core::audit::{AuditActor, AuditEvent};
+use central_services::audit::AuditLog;
+use central_services::sessions::EdgeSessions;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
 use jwt::{Purpose, TokenError};
-use runtime::Lock;
+use runtime::{Host, Lock};
 use wire::catalog::Catalog;
 
 use super::actor::{self, Actor};
 use crate::http::connections::ConnectionSlot;
 use crate::http::error::AdminError;
 use crate::http::routes::RouteTable;
+use crate::sources::record_sign_in;
+use crate::tokens::change_admin_tokens;
 use crate::{AdminState, Json, SharedState, tokens};
 
 /// Begins the secret of a session of `portolan auth login`. A browser's secret lacks it, and so is no bearer token.
@@ -49,7 +54,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node's memory of bearers. No part of it grows with bad credentials.
 #[derive(Debug)]
-pub struct BearerState {
+struct BearerState {
     /// The time of the last record, by the hash of the credential and the peer's address.
     sign_ins: Lock<GenerationCache<(KeyHash, std::net::IpAddr), Mono>>,
     /// The tokens whose last use is being proposed.
@@ -74,8 +79,7 @@ impl Default for BearerState {
 }
 
 impl BearerState {
-    /// Whether a warning about a stranger may be logged now.
-    pub(crate) fn may_warn(&self, now: Mono) -> bool {
+    fn may_warn(&self, now: Mono) -> bool {
         let mut last = self.last_warning.lock();
         let is_due = last.is_none_or(|last| now.since(last) >= WARNING_INTERVAL);
         if is_due {
@@ -161,20 +165,20 @@ pub(crate) async fn run(
     }
     let is_read = actor::is_read(&request);
     let Some(credential) = credential(request.headers()).map(<[u8]>::to_vec) else {
-        return admin.refuse(peer, BearerError::Invalid("no bearer token".to_owned())).await;
+        return admin.bearers.refuse(peer, BearerError::Invalid("no bearer token".to_owned())).await;
     };
     let token = tokens::secret_hash(&credential);
     let identified = match &token {
-        Some(hash) => admin.token_holder(hash, is_read).await,
-        None => admin.user(&credential, is_read).await,
+        Some(hash) => admin.bearers.token_holder(hash, is_read).await,
+        None => admin.bearers.user(&credential, is_read).await,
     };
     let principal = match identified {
         Ok(principal) => principal,
-        Err(error) => return admin.refuse(peer, error).await,
+        Err(error) => return admin.bearers.refuse(peer, error).await,
     };
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     let actor = Actor::new(principal, peer, &catalog);
-    if admin.bearers.is_new_sign_in(mesh::join::hash(&credential), peer, admin.host.now()) {
+    if admin.bearers.state.is_new_sign_in(mesh::join::hash(&credential), peer, admin.host.now()) {
         admin.audit.record(AuditEvent::sign_in(crate::audit::audit_actor(&actor), Ok(())));
     }
     // Anyone with an account at an issuer can sign in, so only a role sets a caller apart from strangers.
@@ -186,9 +190,9 @@ pub(crate) async fn run(
     drop(catalog);
     let response = actor::run_as(admin, actor.principal, peer, request, next).await.into_response();
     // A node that was behind may have learnt of a revocation while it served the read.
-    let checked = token.filter(|_hash| is_read).map(|hash| admin.check_token(&hash));
+    let checked = token.filter(|_hash| is_read).map(|hash| admin.bearers.check_token(&hash));
     match checked {
-        Some(Err(error)) => admin.refuse(peer, error).await,
+        Some(Err(error)) => admin.bearers.refuse(peer, error).await,
         Some(Ok(_)) | None => response,
     }
 }
@@ -219,7 +223,26 @@ fn user_refusal(credential: &[u8], catalog: &Catalog, now: WallMs, error: &Token
     BearerError::Refused { holder: user.to_string(), why }
 }
 
-impl AdminState {
+/// Verifies admin tokens, sessions and access tokens against the replicated state.
+#[derive(Debug)]
+pub struct BearerAuth {
+    host: Host,
+    consensus: Consensus,
+    sessions: EdgeSessions,
+    audit: Arc<AuditLog>,
+    state: Arc<BearerState>,
+}
+
+impl BearerAuth {
+    pub fn new(host: Host, consensus: Consensus, sessions: EdgeSessions, audit: Arc<AuditLog>) -> Self {
+        Self { host, consensus, sessions, audit, state: Arc::default() }
+    }
+
+    /// Whether a warning about a stranger may be logged now.
+    pub(crate) fn may_warn(&self) -> bool {
+        self.state.may_warn(self.host.now())
+    }
+
     /// Whether the mesh has any way in without a certificate. An ended token counts while it is listed, so that its
     /// holder gets a 401 instead of a failed handshake.
     pub(crate) fn accepts_bearers(&self) -> bool {
@@ -235,7 +258,7 @@ impl AdminState {
         if let Some(hash) = session_hash(credential) {
             return self.session_holder(&hash, is_read).await;
         }
-        if !is_read && !self.overview.sessions.has_quorum() && !self.catch_up().await {
+        if !is_read && !self.sessions.has_quorum() && !self.catch_up().await {
             return Err(BearerError::NoQuorum);
         }
         let known = self.consensus.read(ReplicatedState::shared_catalog);
@@ -252,8 +275,8 @@ impl AdminState {
         let token = verified.map_err(refusal)?;
         let user = Principal::of_token(&token, catalog);
         let user = user.ok_or_else(|| refusal(TokenError::Issuer))?;
-        if self.overview.sessions.has_quorum()
-            && self.record_sign_in(&user, &token, true).await.is_err()
+        if self.sessions.has_quorum()
+            && record_sign_in(&self.consensus, &user, &token, true).await.is_err()
             && !is_read
         {
             return Err(BearerError::NoQuorum);
@@ -271,7 +294,7 @@ impl AdminState {
 
     /// Asks for an issuer's keys, and waits briefly for newer ones than those in `known`.
     pub(crate) async fn refresh_keys(&self, name: &Name, known: &Catalog) {
-        self.overview.sessions.key_set_requests().add(name.clone());
+        self.sessions.key_set_requests().add(name.clone());
         let fetched = |catalog: &Catalog| Some(catalog.issuers.get(name)?.fetched.as_ref()?.at);
         let before = fetched(known);
         let until = self.host.now() + KEY_TIMEOUT;
@@ -286,7 +309,7 @@ impl AdminState {
             let now = self.consensus.wall();
             self.consensus.read(|state| Some(state.console_credential(hash, now)?.principal.clone()))
         };
-        let may_be_behind = is_read && !self.overview.sessions.has_quorum() && find().is_some();
+        let may_be_behind = is_read && !self.sessions.has_quorum() && find().is_some();
         if !may_be_behind && !self.catch_up().await {
             return Err(BearerError::NoQuorum);
         }
@@ -295,13 +318,9 @@ impl AdminState {
 
     /// A token works from its creation until its revocation at every node that has a quorum. A node without one serves
     /// reads to the tokens that it knows.
-    pub(crate) async fn token_holder(
-        self: &Arc<Self>,
-        hash: &KeyHash,
-        is_read: bool,
-    ) -> Result<Principal, BearerError> {
+    pub(crate) async fn token_holder(&self, hash: &KeyHash, is_read: bool) -> Result<Principal, BearerError> {
         let is_known = self.consensus.read(|state| state.admin_tokens().get(hash).is_some());
-        let may_be_behind = is_read && is_known && !self.overview.sessions.has_quorum();
+        let may_be_behind = is_read && is_known && !self.sessions.has_quorum();
         if !may_be_behind && !self.catch_up().await {
             return Err(BearerError::NoQuorum);
         }
@@ -331,24 +350,25 @@ impl AdminState {
     /// Waits until this node's state has every change that was acknowledged before the call. Concurrent callers share one
     /// read, so a flood of them causes one message to the leader at a time.
     pub(crate) async fn catch_up(&self) -> bool {
-        let begun_before = self.bearers.reads_begun.load(Ordering::SeqCst);
-        let mut last = self.bearers.last_read.lock().await;
+        let begun_before = self.state.reads_begun.load(Ordering::SeqCst);
+        let mut last = self.state.last_read.lock().await;
         if last.0 <= begun_before {
-            let number = self.bearers.reads_begun.fetch_add(1, Ordering::SeqCst) + 1;
+            let number = self.state.reads_begun.fetch_add(1, Ordering::SeqCst) + 1;
             *last = (number, self.consensus.read_index().await.is_ok());
         }
         last.1
     }
 
     /// Proposes a token's last use without delaying its request. After a failure, the next request tries again.
-    fn store_use(self: &Arc<Self>, hash: KeyHash) {
-        if !self.bearers.storing_use.lock().insert(hash) {
+    fn store_use(&self, hash: KeyHash) {
+        if !self.state.storing_use.lock().insert(hash) {
             return;
         }
-        let admin = Arc::clone(self);
+        let consensus = self.consensus.clone();
+        let state = Arc::clone(&self.state);
         drop(self.host.spawn("admin-token-use", async move {
-            drop(admin.change_admin_tokens(AdminTokenCommand::Used(hash)).await);
-            admin.bearers.storing_use.lock().remove(&hash);
+            drop(change_admin_tokens(&consensus, AdminTokenCommand::Used(hash)).await);
+            state.storing_use.lock().remove(&hash);
         }));
     }
 
@@ -363,10 +383,20 @@ impl AdminState {
             }
         };
         self.audit.record(AuditEvent::sign_in(caller, Err(&why)));
-        if self.bearers.may_warn(self.host.now()) {
+        if self.may_warn() {
             tracing::warn!(target: "audit", %peer, action = "sign in", %why, "refused");
         }
         AdminError::unauthenticated().into_response()
+    }
+
+    /// Waits until this node has every acknowledged change.
+    pub(crate) async fn require_majority(&self) -> Result<(), AdminError> {
+        match self.catch_up().await {
+            true => Ok(()),
+            false => Err(AdminError::unavailable(
+                "this node has no majority, which changes and sign-ins need; retry later, or at another central node",
+            )),
+        }
     }
 }
 

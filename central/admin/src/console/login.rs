@@ -16,6 +16,9 @@ use http::{HeaderMap, Uri};
 use super::issuer::failed;
 use super::sign_in::new_secret;
 use crate::auth::bearer::{self, SESSION_PREFIX, Stranger};
+use crate::console::issuer::{identify_user, sign_in_flow};
+use crate::console::session::known_session;
+use crate::console::sign_in::{change_sessions, limit_sign_ins};
 use crate::console_server::DEFAULT_SESSION_S;
 use crate::http::connections::network;
 use crate::http::error::AdminError;
@@ -41,11 +44,11 @@ async fn start(
     caller: Caller,
     JsonBody(request): JsonBody<api::StartLoginRequest>,
 ) -> ApiResult<api::StartedLogin> {
-    admin.admit_login(caller)?;
+    admit_login(&admin, caller)?;
     let state = new_secret(&admin.host).0;
     let verifier = new_secret(&admin.host).0;
     let (flow, _permit) =
-        admin.sign_in_flow(&request.issuer, &verifier, request.port.map(redirect_uri)).await?;
+        sign_in_flow(&admin, &request.issuer, &verifier, request.port.map(redirect_uri)).await?;
     let (url, device) = match request.port {
         Some(_port) => (flow.authorization_url(&state).map_err(failed)?, None),
         None => flow.request_device_code().await.map(|(url, codes)| (url, Some(codes))).map_err(failed)?,
@@ -58,8 +61,8 @@ async fn finish(
     caller: Caller,
     JsonBody(request): JsonBody<api::FinishLoginRequest>,
 ) -> ApiResult<api::LoginOutcome> {
-    let peer = admin.admit_login(caller)?;
-    let outcome = Box::pin(admin.finish_login(&request, peer)).await;
+    let peer = admit_login(&admin, caller)?;
+    let outcome = Box::pin(finish_login(&admin, &request, peer)).await;
     if let Err(error) = &outcome {
         admin.audit.record(AuditEvent::sign_in(AuditActor::anonymous(Some(peer)), Err(&error.message())));
     }
@@ -68,10 +71,10 @@ async fn finish(
 
 async fn sign_out(State(admin): SharedState, headers: HeaderMap) -> ApiResult<api::SignedOut> {
     let session = bearer::credential(&headers).and_then(bearer::session_hash);
-    let Some(hash) = session.filter(|hash| admin.known_session(hash).is_some()) else {
+    let Some(hash) = session.filter(|hash| known_session(&admin, hash).is_some()) else {
         return Ok(Json(api::SignedOut { ended: false }));
     };
-    admin.change_sessions(ConsoleCommand::Remove(hash)).await?;
+    change_sessions(&admin.consensus, ConsoleCommand::Remove(hash)).await?;
     Ok(Json(api::SignedOut { ended: true }))
 }
 
@@ -80,56 +83,49 @@ fn redirect_uri(port: u16) -> String {
     format!("http://localhost:{port}/callback")
 }
 
-impl AdminState {
-    fn admit_login(&self, caller: Caller) -> Result<SocketAddr, AdminError> {
-        let Extension(Stranger(peer)) =
-            caller.ok_or_else(|| AdminError::not_found("only a caller without credentials can sign in"))?;
-        self.limit_sign_ins(&network(peer.ip()).to_string()).map(|()| peer)
-    }
+fn admit_login(admin: &AdminState, caller: Caller) -> Result<SocketAddr, AdminError> {
+    let Extension(Stranger(peer)) =
+        caller.ok_or_else(|| AdminError::not_found("only a caller without credentials can sign in"))?;
+    limit_sign_ins(admin, &network(peer.ip()).to_string()).map(|()| peer)
+}
 
-    async fn finish_login(
-        &self,
-        request: &api::FinishLoginRequest,
-        peer: SocketAddr,
-    ) -> Result<api::LoginOutcome, AdminError> {
-        // A code works once, so a node that could not store the session leaves the code to another.
-        self.require_majority().await?;
-        let (flow, _permit) =
-            self.sign_in_flow(&request.issuer, &request.verifier, request.port.map(redirect_uri)).await?;
-        let tokens = if request.port.is_some() {
-            let uri = format!("/?{}", request.grant).parse::<Uri>().ok();
-            let query = uri.and_then(|uri| Query::<Vec<(String, String)>>::try_from_uri(&uri).ok());
-            let Query(pairs) =
-                query.ok_or_else(|| AdminError::bad_request("grant: is not the query of a URL"))?;
-            flow.redeem_redirect(&pairs).await.map_err(failed)?
-        } else {
-            match flow.redeem_device_code(&request.grant).await {
-                Ok(tokens) => tokens,
-                Err(error)
-                    if matches!(error.code.as_deref(), Some("authorization_pending" | "slow_down")) =>
-                {
-                    return Ok(api::LoginOutcome { pending: error.code, ..api::LoginOutcome::default() });
-                }
-                Err(error) => return Err(failed(error)),
+async fn finish_login(
+    admin: &AdminState,
+    request: &api::FinishLoginRequest,
+    peer: SocketAddr,
+) -> Result<api::LoginOutcome, AdminError> {
+    // A code works once, so a node that could not store the session leaves the code to another.
+    admin.bearers.require_majority().await?;
+    let (flow, _permit) =
+        sign_in_flow(admin, &request.issuer, &request.verifier, request.port.map(redirect_uri)).await?;
+    let tokens = if request.port.is_some() {
+        let uri = format!("/?{}", request.grant).parse::<Uri>().ok();
+        let query = uri.and_then(|uri| Query::<Vec<(String, String)>>::try_from_uri(&uri).ok());
+        let Query(pairs) =
+            query.ok_or_else(|| AdminError::bad_request("grant: is not the query of a URL"))?;
+        flow.redeem_redirect(&pairs).await.map_err(failed)?
+    } else {
+        match flow.redeem_device_code(&request.grant).await {
+            Ok(tokens) => tokens,
+            Err(error) if matches!(error.code.as_deref(), Some("authorization_pending" | "slow_down")) => {
+                return Ok(api::LoginOutcome { pending: error.code, ..api::LoginOutcome::default() });
             }
-        };
-        let principal = self.identify(&flow, &tokens, peer).await?;
-        let site = self.console.site.as_ref();
-        let expires_in_s = site.map_or_else(|| u64::from(DEFAULT_SESSION_S), |site| site.session.as_secs());
-        let expires = self.consensus.wall().plus(Duration::from_secs(expires_in_s));
-        let scope =
-            ConsoleCredential::scope_of(&principal, &self.consensus.read(ReplicatedState::shared_catalog));
-        let session = ConsoleCredential {
-            principal,
-            scope,
-            source: None,
-            is_link: false,
-            expires,
-            source_expires: None,
-        };
-        let token = format!("{SESSION_PREFIX}{}", new_secret(&self.host).0);
-        self.change_sessions(ConsoleCommand::Add(mesh::join::hash(token.as_bytes()), Box::new(session)))
-            .await?;
-        Ok(api::LoginOutcome { pending: None, token: Some(token), expires_in_s })
-    }
+            Err(error) => return Err(failed(error)),
+        }
+    };
+    let principal = identify_user(admin, &flow, &tokens, peer).await?;
+    let site = admin.console.site.as_ref();
+    let expires_in_s = site.map_or_else(|| u64::from(DEFAULT_SESSION_S), |site| site.session.as_secs());
+    let expires = admin.consensus.wall().plus(Duration::from_secs(expires_in_s));
+    let scope =
+        ConsoleCredential::scope_of(&principal, &admin.consensus.read(ReplicatedState::shared_catalog));
+    let session =
+        ConsoleCredential { principal, scope, source: None, is_link: false, expires, source_expires: None };
+    let token = format!("{SESSION_PREFIX}{}", new_secret(&admin.host).0);
+    change_sessions(
+        &admin.consensus,
+        ConsoleCommand::Add(mesh::join::hash(token.as_bytes()), Box::new(session)),
+    )
+    .await?;
+    Ok(api::LoginOutcome { pending: None, token: Some(token), expires_in_s })
 }

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
-use base::Name;
+use base::{Name, base64};
 use central_api::routes;
 use central_core::access::Permission;
 use central_core::audit::AuditActor;
 use central_oidc::flow::parameter;
-use data_encoding::BASE64URL_NOPAD;
 use http::header::SET_COOKIE;
 use http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -21,6 +20,8 @@ use signing::oauth2::form;
 use super::Browser;
 use super::issuer::failed;
 use super::sign_in::new_secret;
+use crate::console::issuer::{identify_user, sign_in_flow, sign_in_issuer};
+use crate::console::sign_in::{limit_sign_ins_from, refuse_sign_in, start_session_of};
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
 use crate::http::paging::QueryReader;
@@ -62,23 +63,23 @@ async fn start(
     browser: Browser,
     QueryParams(pairs): QueryParams,
 ) -> Result<Response, AdminError> {
-    admin.limit_sign_ins_from(&browser)?;
+    limit_sign_ins_from(&admin, &browser)?;
     let mut query = QueryReader::new(pairs)?;
     let issuer = query.take::<Name>("issuer")?;
     let next = query.take::<String>("next")?;
     query.finish()?;
-    let issuer = admin.sign_in_issuer(issuer.as_ref())?.name;
+    let issuer = sign_in_issuer(&admin.consensus, issuer.as_ref())?.name;
     let state = new_secret(&admin.host).0;
     let verifier = new_secret(&admin.host).0;
     let pending = PendingSignIn { issuer, state, verifier, next: page(next.as_deref()) };
-    Ok(match Box::pin(admin.authorization_url(&browser, &pending)).await {
+    Ok(match Box::pin(authorization_url(&admin, &browser, &pending)).await {
         Ok(url) => {
             let json =
                 serde_json::to_vec(&pending).map_err(|error| AdminError::internal(error.to_string()))?;
-            let cookie = browser.site.set_cookie(FLOW_COOKIE, &BASE64URL_NOPAD.encode(&json), FLOW_LIFETIME);
+            let cookie = browser.site.set_cookie(FLOW_COOKIE, &base64::encode_url(&json), FLOW_LIFETIME);
             ([(SET_COOKIE, cookie)], Redirect::to(&url)).into_response()
         }
-        Err(error) => admin.show_failure(&browser, error).await,
+        Err(error) => show_failure(&admin, &browser, error).await,
     })
 }
 
@@ -88,54 +89,52 @@ async fn callback(
     headers: HeaderMap,
     QueryParams(pairs): QueryParams,
 ) -> Result<Response, AdminError> {
-    admin.limit_sign_ins_from(&browser)?;
+    limit_sign_ins_from(&admin, &browser)?;
     let pending = browser.site.cookie(&headers, FLOW_COOKIE).and_then(read_pending);
     let Some(pending) = pending.filter(|pending| parameter(&pairs, "state") == Some(pending.state.as_str()))
     else {
         let why = "this sign-in took too long, or began in another browser; start again";
-        return Ok(admin.show_failure(&browser, AdminError::forbidden(why)).await);
+        return Ok(show_failure(&admin, &browser, AdminError::forbidden(why)).await);
     };
     let forget = (SET_COOKIE, browser.site.set_cookie(FLOW_COOKIE, "", Duration::ZERO));
-    Ok(match Box::pin(admin.finish_sign_in(&browser, &pending, &pairs)).await {
+    Ok(match Box::pin(finish_sign_in(&admin, &browser, &pending, &pairs)).await {
         Ok(cookie) => {
             let target = format!("{}#{}", browser.url, page(Some(&pending.next)));
             (AppendHeaders([forget, (SET_COOKIE, cookie)]), Redirect::to(&target)).into_response()
         }
-        Err(error) => ([forget], admin.show_failure(&browser, error).await).into_response(),
+        Err(error) => ([forget], show_failure(&admin, &browser, error).await).into_response(),
     })
 }
 
-impl AdminState {
-    async fn authorization_url(
-        &self,
-        browser: &Browser,
-        pending: &PendingSignIn,
-    ) -> Result<String, AdminError> {
-        let (flow, _permit) =
-            self.sign_in_flow(&pending.issuer, &pending.verifier, Some(redirect_uri(browser))).await?;
-        flow.authorization_url(&pending.state).map_err(failed)
-    }
+async fn authorization_url(
+    admin: &AdminState,
+    browser: &Browser,
+    pending: &PendingSignIn,
+) -> Result<String, AdminError> {
+    let (flow, _permit) =
+        sign_in_flow(admin, &pending.issuer, &pending.verifier, Some(redirect_uri(browser))).await?;
+    flow.authorization_url(&pending.state).map_err(failed)
+}
 
-    /// Returns the cookie of the new session.
-    async fn finish_sign_in(
-        &self,
-        browser: &Browser,
-        pending: &PendingSignIn,
-        response: &[(String, String)],
-    ) -> Result<String, AdminError> {
-        let (flow, _permit) =
-            self.sign_in_flow(&pending.issuer, &pending.verifier, Some(redirect_uri(browser))).await?;
-        let tokens = flow.redeem_redirect(response).await.map_err(failed)?;
-        let user = self.identify(&flow, &tokens, browser.peer).await?;
-        let started = self.start_session_of(browser, user, None).await?;
-        started.map(|session| session.cookie).ok_or_else(|| failed("the subject is denied"))
-    }
+/// Returns the cookie of the new session.
+async fn finish_sign_in(
+    admin: &AdminState,
+    browser: &Browser,
+    pending: &PendingSignIn,
+    response: &[(String, String)],
+) -> Result<String, AdminError> {
+    let (flow, _permit) =
+        sign_in_flow(admin, &pending.issuer, &pending.verifier, Some(redirect_uri(browser))).await?;
+    let tokens = flow.redeem_redirect(response).await.map_err(failed)?;
+    let user = identify_user(admin, &flow, &tokens, browser.peer).await?;
+    let started = start_session_of(admin, browser, user, None).await?;
+    started.map(|session| session.cookie).ok_or_else(|| failed("the subject is denied"))
+}
 
-    /// Returns the browser to the console's sign-in page, with the message.
-    async fn show_failure(&self, browser: &Browser, error: AdminError) -> Response {
-        self.refuse_sign_in(AuditActor::anonymous(Some(browser.peer)), &error.message()).await;
-        Redirect::to(&format!("{}#{}", browser.url, form(&[("error", error.for_caller())]))).into_response()
-    }
+/// Returns the browser to the console's sign-in page, with the message.
+async fn show_failure(admin: &AdminState, browser: &Browser, error: AdminError) -> Response {
+    refuse_sign_in(admin, AuditActor::anonymous(Some(browser.peer)), &error.message()).await;
+    Redirect::to(&format!("{}#{}", browser.url, form(&[("error", error.for_caller())]))).into_response()
 }
 
 fn redirect_uri(browser: &Browser) -> String {
@@ -153,7 +152,7 @@ fn page(next: Option<&str>) -> String {
 }
 
 fn read_pending(cookie: &str) -> Option<PendingSignIn> {
-    serde_json::from_slice(&BASE64URL_NOPAD.decode(cookie.as_bytes()).ok()?).ok()
+    serde_json::from_slice(&base64::decode_url(cookie.as_bytes()).ok()?).ok()
 }
 
 #[cfg(test)]

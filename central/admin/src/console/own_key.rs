@@ -9,7 +9,6 @@ use base::{ModelName, TenantName, WallMs};
 use central_api::{self as api, routes};
 use central_core::access::{Grant, Permission, Principal, Reach, is_visible_id};
 use central_core::keys::personal;
-use time::OffsetDateTime;
 use wire::catalog::{AdminRole, Catalog, ObjectId};
 
 use crate::auth::actor::Actor;
@@ -90,7 +89,7 @@ pub(super) struct OwnUsage<'a> {
 impl OwnUsage<'_> {
     /// One row for each value, whose cost includes its corrections.
     pub(super) async fn totals(&self, dimension: &str) -> Result<api::UsageReport, AdminError> {
-        let QueryParams(pairs) = self.query(("by", dimension))?;
+        let QueryParams(pairs) = self.query(("by", dimension));
         let reach = self.member().grants.reach(Permission::ReadUsage);
         let mut report = Box::pin(usage::totals(self.admin, &reach, &pairs)).await?;
         report.rows.dedup_by(|next, kept| {
@@ -105,7 +104,7 @@ impl OwnUsage<'_> {
 
     /// The latest receipts.
     pub(super) async fn receipts(&self) -> Result<Vec<api::ReceiptRow>, AdminError> {
-        let query = self.query(("limit", "50"))?;
+        let query = self.query(("limit", "50"));
         Ok(Box::pin(usage::receipts(State(Arc::clone(self.admin)), self.member(), query)).await?.0.receipts)
     }
 
@@ -115,16 +114,15 @@ impl OwnUsage<'_> {
         Extension(Actor { grants, ..self.by.clone() })
     }
 
-    fn query(&self, parameter: (&str, &str)) -> Result<QueryParams, AdminError> {
-        let start = OffsetDateTime::from_unix_timestamp((self.since.as_millis() / 1_000).cast_signed());
-        let day = start.map_err(|error| AdminError::internal(error.to_string()))?.date().to_string();
+    fn query(&self, parameter: (&str, &str)) -> QueryParams {
+        let day = self.since.timestamp().strftime("%F").to_string();
         let query = [
             parameter,
             (self.filter.0, self.filter.1.as_str()),
             ("since", day.as_str()),
             ("partial", "true"),
         ];
-        Ok(QueryParams(query.map(|(name, value)| (name.to_owned(), value.to_owned())).into()))
+        QueryParams(query.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
     }
 }
 

@@ -16,10 +16,12 @@ use wire::catalog::Catalog;
 use super::own_key::{DEFAULT_DAYS, OwnUsage, allowed_models, first_day};
 use crate::audit::audit_actor;
 use crate::auth::actor::Actor;
+use crate::console::sign_in::limit_sign_ins;
 use crate::http::error::AdminError;
 use crate::http::extract::PathParams;
 use crate::http::routes::RouteTable;
 use crate::keys::secret::GeneratedSecret;
+use crate::keys::{change_keys, issue_secret};
 use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState, budgets, keys};
 
 pub(super) fn routes(table: &mut RouteTable) {
@@ -64,9 +66,9 @@ async fn create(
     Extension(by): ActorExtension,
     PathParams(tenant): PathParams<TenantName>,
 ) -> ApiResult<api::PersonalKey> {
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     let user = member_of(&by, &catalog, &tenant)?;
-    admin.limit_sign_ins(&by.name)?;
+    limit_sign_ins(&admin, &by.name)?;
     let name = format!("{}{user}-{:06x}", personal::NAME_PREFIX, admin.host.random_u64() & 0xff_ffff);
     let name: Name = name.parse().map_err(|_invalid| AdminError::internal("the key has no valid name"))?;
     let secret = GeneratedSecret::new(&admin.host);
@@ -82,7 +84,7 @@ async fn create(
             admin.consensus.wall(),
         )?))
     };
-    let issued = admin.issue_secret(&by, &name, &secret, &plan).await?;
+    let issued = issue_secret(&admin, &by, &name, &secret, &plan).await?;
     let gateway_url = admin.console.site.as_ref().and_then(|site| site.gateway_url.clone());
     Ok(Json(api::PersonalKey { issued, allowed_models: models(&catalog, &tenant), gateway_url }))
 }
@@ -92,34 +94,34 @@ async fn revoke(
     Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
 ) -> ApiResult<api::ChangeResponse> {
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     let holds_it = |user: &UserHash| personal::keys_of(&catalog, *user).iter().any(|key| key.name == name);
     let user = by.principal.end_user().filter(holds_it);
     let user =
         user.ok_or_else(|| AdminError::not_found("you have no key of this name; see `portolan people me`"))?;
-    admin.change_keys(&by, &|current| personal::revoke(current, user, |key| key.name == name)).await.map(Json)
+    change_keys(&admin, &by, &|current| personal::revoke(current, user, |key| key.name == name))
+        .await
+        .map(Json)
 }
 
 async fn renew(State(admin): SharedState, Extension(by): ActorExtension) -> ApiResult<api::ChangeResponse> {
-    admin.limit_sign_ins(&by.name)?;
+    limit_sign_ins(&admin, &by.name)?;
     let now = admin.consensus.wall();
-    admin.change_keys(&by, &|current| personal::renew(current, &by.principal, now)).await.map(Json)
+    change_keys(&admin, &by, &|current| personal::renew(current, &by.principal, now)).await.map(Json)
 }
 
-impl AdminState {
-    /// Renews the keys of a user who has just signed in. A failure must not lock an admin out, so it is only logged.
-    pub(super) async fn renew_personal_keys(&self, user: &Principal, peer: SocketAddr) {
-        let catalog: Arc<Catalog> = self.consensus.read(ReplicatedState::shared_catalog);
-        let now = self.consensus.wall();
-        let plan = |current: &Catalog| personal::renew(current, user, now);
-        if plan(&catalog).is_empty() {
-            return;
-        }
-        let by = Actor::new(user.clone(), peer, &catalog);
-        let scope = AuditScope::new(audit_actor(&by), "sign-in".to_owned());
-        if let Err(error) = AuditScope::enter(Some(scope), Box::pin(self.change_keys(&by, &plan))).await {
-            tracing::warn!(user = by.name, why = error.message(), "cannot renew personal keys");
-        }
+/// Renews the keys of a user who has just signed in. A failure must not lock an admin out, so it is only logged.
+pub(super) async fn renew_personal_keys(admin: &AdminState, user: &Principal, peer: SocketAddr) {
+    let catalog: Arc<Catalog> = admin.consensus.read(ReplicatedState::shared_catalog);
+    let now = admin.consensus.wall();
+    let plan = |current: &Catalog| personal::renew(current, user, now);
+    if plan(&catalog).is_empty() {
+        return;
+    }
+    let by = Actor::new(user.clone(), peer, &catalog);
+    let scope = AuditScope::new(audit_actor(&by), "sign-in".to_owned());
+    if let Err(error) = AuditScope::enter(Some(scope), Box::pin(change_keys(admin, &by, &plan))).await {
+        tracing::warn!(user = by.name, why = error.message(), "cannot renew personal keys");
     }
 }
 

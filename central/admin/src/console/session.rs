@@ -50,7 +50,7 @@ pub(super) async fn authenticate(
     check_fetch_site(request.headers())?;
     let hash = browser.session.ok_or_else(signed_out)?;
     let is_read = actor::is_read(&request);
-    let principal = admin.find_session(&hash, is_read).await?.ok_or_else(signed_out)?.principal;
+    let principal = find_session(&admin, &hash, is_read).await?.ok_or_else(signed_out)?.principal;
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     if let Principal::Key(name) = &principal
         && let Some(key) = catalog.keys.get(name)
@@ -64,7 +64,7 @@ pub(super) async fn authenticate(
     drop(catalog);
     let response = actor::run_as(&admin, principal, browser.peer, request, next).await.into_response();
     // A node that was behind may have learnt of the session's end while it served the read.
-    if is_read && admin.known_session(&hash).is_none() {
+    if is_read && known_session(&admin, &hash).is_none() {
         return Err(signed_out());
     }
     Ok(if is_event_stream(&response) { end_with_session(response, admin, hash) } else { response })
@@ -95,7 +95,7 @@ fn end_with_session(response: Response, admin: Arc<AdminState>, hash: KeyHash) -
     response.map(|body| {
         let events = body.into_data_stream();
         Body::from_stream(
-            events.take_while(move |_event| std::future::ready(admin.known_session(&hash).is_some())),
+            events.take_while(move |_event| std::future::ready(known_session(&admin, &hash).is_some())),
         )
     })
 }
@@ -104,38 +104,25 @@ fn signed_out() -> AdminError {
     AdminError::signed_out("you are not signed in, or your session has ended; sign in again")
 }
 
-impl AdminState {
-    /// The session with this hash according to this node's state.
-    pub(super) fn known_session(&self, hash: &KeyHash) -> Option<ConsoleCredential> {
-        let now = self.consensus.wall();
-        // Sessions are replicated, so a key's may have begun at a node that accepts keys, or while this one did.
-        let accepts_keys = self.console.site.as_ref().is_some_and(|site| site.key_sign_in);
-        let found = self.consensus.read(|state| state.console_credential(hash, now).cloned());
-        found
-            .filter(|found| !found.is_link && (accepts_keys || !matches!(found.principal, Principal::Key(_))))
-    }
+/// The session with this hash according to this node's state.
+pub(super) fn known_session(admin: &AdminState, hash: &KeyHash) -> Option<ConsoleCredential> {
+    let now = admin.consensus.wall();
+    // Sessions are replicated, so a key's may have begun at a node that accepts keys, or while this one did.
+    let accepts_keys = admin.console.site.as_ref().is_some_and(|site| site.key_sign_in);
+    let found = admin.consensus.read(|state| state.console_credential(hash, now).cloned());
+    found.filter(|found| !found.is_link && (accepts_keys || !matches!(found.principal, Principal::Key(_))))
+}
 
-    /// As [`Self::known_session`], after this node has caught up. A known session's read does not wait for that, so that
-    /// the console works while there is no leader.
-    pub(super) async fn find_session(
-        &self,
-        hash: &KeyHash,
-        is_read: bool,
-    ) -> Result<Option<ConsoleCredential>, AdminError> {
-        if let Some(session) = self.known_session(hash).filter(|_session| is_read) {
-            return Ok(Some(session));
-        }
-        self.require_majority().await?;
-        Ok(self.known_session(hash))
+/// As [`known_session`], after this node has caught up. A known session's read does not wait for that, so that
+/// the console works while there is no leader.
+pub(super) async fn find_session(
+    admin: &AdminState,
+    hash: &KeyHash,
+    is_read: bool,
+) -> Result<Option<ConsoleCredential>, AdminError> {
+    if let Some(session) = known_session(admin, hash).filter(|_session| is_read) {
+        return Ok(Some(session));
     }
-
-    /// Waits until this node has every acknowledged change.
-    pub(super) async fn require_majority(&self) -> Result<(), AdminError> {
-        match self.catch_up().await {
-            true => Ok(()),
-            false => Err(AdminError::unavailable(
-                "this node has no majority, which changes and sign-ins need; retry later, or at another central node",
-            )),
-        }
-    }
+    admin.bearers.require_majority().await?;
+    Ok(known_session(admin, hash))
 }

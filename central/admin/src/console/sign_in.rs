@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{KeyHash, WallMs};
 use central_api::{self as api, routes};
+use central_consensus::Consensus;
 use central_core::access::{ConsoleCommand, ConsoleCredential, Permission, Principal};
 use central_core::audit::{AuditActor, AuditEvent};
 use central_core::{Command, CommandReply, ReplicatedState};
@@ -22,11 +23,13 @@ use super::{Browser, SESSION_COOKIE, SIGN_INS_PER_S};
 use crate::audit::audit_actor;
 use crate::auth::actor::Actor;
 use crate::auth::bearer::{self, STRANGER_DELAY};
+use crate::console::session::find_session;
 use crate::http::connections::network;
 use crate::http::error::AdminError;
 use crate::http::extract::{JsonBody, OptionalJsonBody};
 use crate::http::routes::RouteTable;
 use crate::operators::ClientCertificate;
+use crate::sources::tracks_sources;
 use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 const DEFAULT_LINK_S: u64 = 60;
@@ -77,7 +80,7 @@ async fn create_link(
     if !(1..=MAX_LINK_S).contains(&seconds) {
         return Err(AdminError::bad_request(format!("expires_in_s: must be 1 to {MAX_LINK_S} (one day)")));
     }
-    let catalog = admin.current().await?;
+    let catalog = admin.changes.current().await?;
     let now = admin.consensus.wall();
     let bearer = bearer::credential(&headers).filter(|_bearer| certificate.is_none());
     let source = admin.consensus.read(|state| token_hash(state, &by.principal, now));
@@ -85,24 +88,24 @@ async fn create_link(
     let source_expires = match certificate {
         Some(Extension(ClientCertificate(der))) => mesh::pki::describe(&der).ok().map(|info| info.expires),
         None => bearer
-            .and_then(|token| admin.verify_access_token(token, &catalog).ok())
+            .and_then(|token| admin.bearers.verify_access_token(token, &catalog).ok())
             .map(|token| token.expires),
     };
-    let source_expires = source_expires.filter(|_end| admin.tracks_sources());
+    let source_expires = source_expires.filter(|_end| tracks_sources(&admin.consensus));
     let principal = by.principal.with_bound_groups(&catalog);
     let expires = now.plus(Duration::from_secs(seconds));
     let expires = source_expires.map_or(expires, |end| end.min(expires));
     let (code, hash) = new_secret(&admin.host);
     let scope = ConsoleCredential::scope_of(&principal, &catalog);
     let link = ConsoleCredential { principal, scope, source, is_link: true, expires, source_expires };
-    admin.change_sessions(ConsoleCommand::Add(hash, Box::new(link))).await?;
+    change_sessions(&admin.consensus, ConsoleCommand::Add(hash, Box::new(link))).await?;
     let url = admin.console.site.as_ref().map(|site| format!("{}#code={code}", site.url));
     Ok(Json(api::ConsoleLink { url, code, expires }))
 }
 
 async fn options(State(admin): SharedState, browser: Browser) -> ApiResult<api::ConsoleSignIn> {
     let signed_in = match &browser.session {
-        Some(hash) => admin.find_session(hash, true).await?.is_some(),
+        Some(hash) => find_session(&admin, hash, true).await?.is_some(),
         None => false,
     };
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
@@ -123,15 +126,15 @@ async fn sign_in(
     let hash = |secret: &str| mesh::join::hash(secret.trim().as_bytes());
     let (started, why) = match (request.code, request.key, request.token) {
         (None, None, Some(token)) => (
-            Box::pin(admin.sign_in_with_token(&browser, hash(&token))).await?,
+            Box::pin(sign_in_with_token(&admin, &browser, hash(&token))).await?,
             "this token or key is unknown, has ended or is not allowed from your address",
         ),
         (Some(code), None, None) => (
-            admin.redeem_link(&browser, hash(&code)).await?,
+            redeem_link(&admin, &browser, hash(&code)).await?,
             "this link was used before, has expired or is incomplete; `portolan console` prints a new one",
         ),
         (None, Some(key), None) if browser.site.key_sign_in => (
-            admin.sign_in_with_key(&browser, hash(&key)).await?,
+            sign_in_with_key(&admin, &browser, hash(&key)).await?,
             "this API key is unknown, has ended or is not allowed from your address",
         ),
         (None, Some(_key), None) => return Err(AdminError::forbidden("this console accepts no API keys")),
@@ -141,11 +144,11 @@ async fn sign_in(
     };
     let Some(StartedSession { cookie, shown }) = started else {
         // Only failures count, because a flood may share its address with good clients.
-        if let Err(refusal) = admin.limit_sign_ins(&format!("failed:{}", network(browser.peer.ip()))) {
+        if let Err(refusal) = limit_sign_ins(&admin, &format!("failed:{}", network(browser.peer.ip()))) {
             admin.host.sleep(STRANGER_DELAY).await;
             return Err(refusal);
         }
-        admin.refuse_sign_in(AuditActor::anonymous(Some(browser.peer)), why).await;
+        refuse_sign_in(&admin, AuditActor::anonymous(Some(browser.peer)), why).await;
         return Err(AdminError::signed_out(why));
     };
     Ok(([(SET_COOKIE, cookie)], Json(shown)).into_response())
@@ -155,11 +158,11 @@ async fn sign_out(State(admin): SharedState, browser: Browser) -> Result<Respons
     let mut ended = false;
     if let Some(hash) = browser.session {
         // Also a session that is barred now, and so would work again if its subject left a deny-list.
-        admin.require_majority().await?;
+        admin.bearers.require_majority().await?;
         let now = admin.consensus.wall();
         ended = admin.consensus.read(|state| state.console_sessions().get(&hash, now).is_some());
         if ended {
-            admin.change_sessions(ConsoleCommand::Remove(hash)).await?;
+            change_sessions(&admin.consensus, ConsoleCommand::Remove(hash)).await?;
             admin.consensus.read_index().await?;
         }
     }
@@ -167,136 +170,131 @@ async fn sign_out(State(admin): SharedState, browser: Browser) -> Result<Respons
     Ok(([(SET_COOKIE, cookie)], Json(api::SignedOut { ended })).into_response())
 }
 
-impl AdminState {
-    /// `None` if the link is not valid, or another browser was first.
-    async fn redeem_link(
-        &self,
-        browser: &Browser,
-        link: KeyHash,
-    ) -> Result<Option<StartedSession>, AdminError> {
-        self.require_majority().await?;
-        let now = self.consensus.wall();
-        if !self
-            .consensus
-            .read(|state| state.console_credential(&link, now).is_some_and(|found| found.is_link))
-        {
-            return Ok(None);
+/// `None` if the link is not valid, or another browser was first.
+async fn redeem_link(
+    admin: &AdminState,
+    browser: &Browser,
+    link: KeyHash,
+) -> Result<Option<StartedSession>, AdminError> {
+    admin.bearers.require_majority().await?;
+    let now = admin.consensus.wall();
+    if !admin.consensus.read(|state| state.console_credential(&link, now).is_some_and(|found| found.is_link))
+    {
+        return Ok(None);
+    }
+    start_session(admin, browser, |session, expires| ConsoleCommand::Redeem { link, session, expires }).await
+}
+
+/// A secret that is no usable admin token is tried as an API key, because the form has one field for both.
+async fn sign_in_with_token(
+    admin: &Arc<AdminState>,
+    browser: &Browser,
+    secret: KeyHash,
+) -> Result<Option<StartedSession>, AdminError> {
+    admin.bearers.require_majority().await?;
+    match admin.bearers.token_holder(&secret, false).await.ok() {
+        Some(principal) => {
+            limit_sign_ins(admin, &principal.to_string())?;
+            start_session_of(admin, browser, principal, Some(secret)).await
         }
-        self.start_session(browser, |session, expires| ConsoleCommand::Redeem { link, session, expires })
-            .await
+        None if browser.site.key_sign_in => sign_in_with_key(admin, browser, secret).await,
+        None => Ok(None),
     }
+}
 
-    /// A secret that is no usable admin token is tried as an API key, because the form has one field for both.
-    async fn sign_in_with_token(
-        self: &Arc<Self>,
-        browser: &Browser,
-        secret: KeyHash,
-    ) -> Result<Option<StartedSession>, AdminError> {
-        self.require_majority().await?;
-        match self.token_holder(&secret, false).await.ok() {
-            Some(principal) => {
-                self.limit_sign_ins(&principal.to_string())?;
-                self.start_session_of(browser, principal, Some(secret)).await
-            }
-            None if browser.site.key_sign_in => self.sign_in_with_key(browser, secret).await,
-            None => Ok(None),
-        }
-    }
+/// `None` if edges would refuse the key for this address.
+async fn sign_in_with_key(
+    admin: &AdminState,
+    browser: &Browser,
+    secret: KeyHash,
+) -> Result<Option<StartedSession>, AdminError> {
+    admin.bearers.require_majority().await?;
+    let catalog = admin.consensus.read(|state| state.indexed_catalog().clone());
+    let now = admin.consensus.wall();
+    let address = browser.peer.ip().to_canonical();
+    let find = move || {
+        let key = catalog.key_with_secret(&secret)?;
+        (key.accepts(&secret, now) && allows_address(&catalog, key, address)).then(|| key.name.clone())
+    };
+    let Some(name) = admin.compute(find).await? else { return Ok(None) };
+    let principal = Principal::Key(name);
+    limit_sign_ins(admin, &principal.to_string())?;
+    start_session_of(admin, browser, principal, Some(secret)).await
+}
 
-    /// `None` if edges would refuse the key for this address.
-    async fn sign_in_with_key(
-        &self,
-        browser: &Browser,
-        secret: KeyHash,
-    ) -> Result<Option<StartedSession>, AdminError> {
-        self.require_majority().await?;
-        let catalog = self.consensus.read(|state| state.indexed_catalog().clone());
-        let now = self.consensus.wall();
-        let address = browser.peer.ip().to_canonical();
-        let find = move || {
-            let key = catalog.key_with_secret(&secret)?;
-            (key.accepts(&secret, now) && allows_address(&catalog, key, address)).then(|| key.name.clone())
-        };
-        let Some(name) = self.compute(find).await? else { return Ok(None) };
-        let principal = Principal::Key(name);
-        self.limit_sign_ins(&principal.to_string())?;
-        self.start_session_of(browser, principal, Some(secret)).await
-    }
+/// `None` if the principal was barred meanwhile.
+pub(super) async fn start_session_of(
+    admin: &AdminState,
+    browser: &Browser,
+    principal: Principal,
+    source: Option<KeyHash>,
+) -> Result<Option<StartedSession>, AdminError> {
+    let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+    let scope = ConsoleCredential::scope_of(&principal, &catalog);
+    let add = |hash, expires| {
+        ConsoleCommand::Add(
+            hash,
+            Box::new(ConsoleCredential {
+                principal,
+                scope,
+                source,
+                is_link: false,
+                expires,
+                source_expires: None,
+            }),
+        )
+    };
+    start_session(admin, browser, add).await
+}
 
-    /// `None` if the principal was barred meanwhile.
-    pub(super) async fn start_session_of(
-        &self,
-        browser: &Browser,
-        principal: Principal,
-        source: Option<KeyHash>,
-    ) -> Result<Option<StartedSession>, AdminError> {
-        let catalog = self.consensus.read(ReplicatedState::shared_catalog);
-        let scope = ConsoleCredential::scope_of(&principal, &catalog);
-        let add = |hash, expires| {
-            ConsoleCommand::Add(
-                hash,
-                Box::new(ConsoleCredential {
-                    principal,
-                    scope,
-                    source,
-                    is_link: false,
-                    expires,
-                    source_expires: None,
-                }),
-            )
-        };
-        self.start_session(browser, add).await
-    }
+/// Commits the command for a session's hash and end, and returns the session if that created it.
+async fn start_session(
+    admin: &AdminState,
+    browser: &Browser,
+    command: impl FnOnce(KeyHash, WallMs) -> ConsoleCommand,
+) -> Result<Option<StartedSession>, AdminError> {
+    let (secret, hash) = new_secret(&admin.host);
+    let lifetime = browser.site.session;
+    let expires = admin.consensus.wall().plus(lifetime);
+    change_sessions(&admin.consensus, command(hash, expires)).await?;
+    let Some(session) = find_session(admin, &hash, true).await? else { return Ok(None) };
+    let actor =
+        Actor::new(session.principal, browser.peer, &admin.consensus.read(ReplicatedState::shared_catalog));
+    admin.audit.record(AuditEvent::sign_in(audit_actor(&actor), Ok(())).with_target("console"));
+    let cookie = browser.site.set_cookie(SESSION_COOKIE, &secret, lifetime);
+    Ok(Some(StartedSession {
+        cookie,
+        shown: api::ConsoleSession { name: actor.name, expires: session.expires },
+    }))
+}
 
-    /// Commits the command for a session's hash and end, and returns the session if that created it.
-    async fn start_session(
-        &self,
-        browser: &Browser,
-        command: impl FnOnce(KeyHash, WallMs) -> ConsoleCommand,
-    ) -> Result<Option<StartedSession>, AdminError> {
-        let (secret, hash) = new_secret(&self.host);
-        let lifetime = browser.site.session;
-        let expires = self.consensus.wall().plus(lifetime);
-        self.change_sessions(command(hash, expires)).await?;
-        let Some(session) = self.find_session(&hash, true).await? else { return Ok(None) };
-        let actor = Actor::new(
-            session.principal,
-            browser.peer,
-            &self.consensus.read(ReplicatedState::shared_catalog),
-        );
-        self.audit.record(AuditEvent::sign_in(audit_actor(&actor), Ok(())).with_target("console"));
-        let cookie = browser.site.set_cookie(SESSION_COOKIE, &secret, lifetime);
-        Ok(Some(StartedSession {
-            cookie,
-            shown: api::ConsoleSession { name: actor.name, expires: session.expires },
-        }))
+pub(crate) async fn change_sessions(
+    consensus: &Consensus,
+    command: ConsoleCommand,
+) -> Result<(), AdminError> {
+    match consensus.propose(Command::Console(command)).await? {
+        CommandReply::Refused(why) => Err(why.into()),
+        _done => Ok(()),
     }
+}
 
-    pub(crate) async fn change_sessions(&self, command: ConsoleCommand) -> Result<(), AdminError> {
-        match self.consensus.propose(Command::Console(command)).await? {
-            CommandReply::Refused(why) => Err(why.into()),
-            _done => Ok(()),
-        }
-    }
+/// Records a failed sign-in, and delays its response.
+pub(super) async fn refuse_sign_in(admin: &AdminState, caller: AuditActor, why: &str) {
+    admin.audit.record(AuditEvent::sign_in(caller, Err(why)).with_target("console"));
+    admin.host.sleep(STRANGER_DELAY).await;
+}
 
-    /// Records a failed sign-in, and delays its response.
-    pub(super) async fn refuse_sign_in(&self, caller: AuditActor, why: &str) {
-        self.audit.record(AuditEvent::sign_in(caller, Err(why)).with_target("console"));
-        self.host.sleep(STRANGER_DELAY).await;
-    }
+pub(super) fn limit_sign_ins_from(admin: &AdminState, browser: &Browser) -> Result<(), AdminError> {
+    limit_sign_ins(admin, &network(browser.peer.ip()).to_string())
+}
 
-    pub(super) fn limit_sign_ins_from(&self, browser: &Browser) -> Result<(), AdminError> {
-        self.limit_sign_ins(&network(browser.peer.ip()).to_string())
-    }
-
-    pub(super) fn limit_sign_ins(&self, source: &str) -> Result<(), AdminError> {
-        self.console.sign_ins.admit(source, self.host.now()).map_err(|_wait| {
-            AdminError::rate_limited(format!(
-                "an address or a key may try to sign in {SIGN_INS_PER_S} times per second; retry in a moment"
-            ))
-            .with_retry_after(1)
-        })
-    }
+pub(super) fn limit_sign_ins(admin: &AdminState, source: &str) -> Result<(), AdminError> {
+    admin.console.sign_ins.admit(source, admin.host.now()).map_err(|_wait| {
+        AdminError::rate_limited(format!(
+            "an address or a key may try to sign in {SIGN_INS_PER_S} times per second; retry in a moment"
+        ))
+        .with_retry_after(1)
+    })
 }
 
 /// 256 random bits in hexadecimal, and the hash of that text.

@@ -98,11 +98,11 @@ impl AdminServer {
     async fn serve_connection(&self, stream: ByteStream, peer: SocketAddr, slot: ConnectionSlot) {
         let admin = Arc::clone(&self.admin);
         let router = self.router.clone();
-        let is_open = admin.accepts_bearers();
+        let is_open = admin.bearers.accepts_bearers();
         let acceptor = if is_open { &self.with_optional_certificate } else { &self.with_certificate };
         let stream = match admin.host.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
             Ok(Ok(stream)) => stream,
-            Ok(Err(error)) if admin.bearers.may_warn(admin.host.now()) => {
+            Ok(Err(error)) if admin.bearers.may_warn() => {
                 return tracing::warn!(%error, %peer, "admin connection rejected: TLS handshake failed");
             }
             Ok(Err(error)) => return tracing::debug!(%error, %peer, "admin TLS handshake failed"),

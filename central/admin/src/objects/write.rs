@@ -11,10 +11,9 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use central_api::{ApplyRequest, ChangeResponse, ObjectChangeResponse};
 use central_core::access::{Permission, Reach};
-use central_core::objects;
 use central_core::plan::{ChangePlan, ResolvedChange, edit};
 use central_core::yaml::ResolvedSecrets;
-use central_core::{CatalogChange, Command};
+use central_core::{CatalogChange, Command, objects};
 use futures_util::future::BoxFuture;
 use http::header::{ETAG, LOCATION};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -24,12 +23,15 @@ use settings::{SettingError, redact};
 use wire::catalog::{Catalog, ObjectId, ObjectKind, Owner};
 
 use super::{NameParams, conditions, no_object, parse_name, types};
+use crate::access::authorized_removal;
 use crate::auth::actor::Actor;
-use crate::catalog::audit;
+use crate::catalog::{audit, new_credentials, resolve_change, seal_credentials};
+use crate::erasure::finish_deletion;
 use crate::http::error::AdminError;
 use crate::http::extract::{BufferedBody, PathParams, QueryParams};
 use crate::http::paging::QueryReader;
 use crate::propose::ChangeStep;
+use crate::secrets::with_vault_secrets;
 use crate::{ActorExtension, AdminState, Json, SharedState, parse_json};
 
 pub(super) const MAX_NOTE_CHARS: usize = 1_024;
@@ -109,7 +111,7 @@ pub(super) fn handle(
         let reach = by.grants.reach(Permission::ReadConfig);
         let write = ObjectWrite { kind, verb, id, fields, headers, note, dry_run, force, reach };
         let outcome = Lock::new(Outcome::default());
-        let done = admin.write_object(&by, &write, &outcome).await;
+        let done = write_object(&admin, &by, &write, &outcome).await;
         if !dry_run {
             audit(&by, verb.as_str(), &what, &done);
         }
@@ -218,98 +220,96 @@ impl ObjectWrite {
     }
 }
 
-impl AdminState {
-    async fn write_object(
-        &self,
-        by: &Actor,
-        write: &ObjectWrite,
-        outcome: &Lock<Outcome>,
-    ) -> Result<ChangeResponse, AdminError> {
-        write.check_scope(by)?;
-        // Edits take turns, so that they do not use up their attempts on conflicts with each other.
-        let _turn = self.large_files.lock().await;
-        let done = self.commit_change(by, |current| self.write_step(by, write, current, outcome)).await?;
-        let refusal = outcome.lock().refusal.take();
-        match refusal {
-            Some(refusal) if !done.changed => Err(refusal),
-            _none if write.verb == Verb::Delete => {
-                self.finish_deletion(std::slice::from_ref(&write.id), done).await
-            }
-            _none => Ok(done),
+async fn write_object(
+    admin: &AdminState,
+    by: &Actor,
+    write: &ObjectWrite,
+    outcome: &Lock<Outcome>,
+) -> Result<ChangeResponse, AdminError> {
+    write.check_scope(by)?;
+    // Edits take turns, so that they do not use up their attempts on conflicts with each other.
+    let _turn = admin.changes.lock_large_files().await;
+    let done = admin.changes.commit(by, |current| write_step(admin, by, write, current, outcome)).await?;
+    let refusal = outcome.lock().refusal.take();
+    match refusal {
+        Some(refusal) if !done.changed => Err(refusal),
+        _none if write.verb == Verb::Delete => {
+            finish_deletion(&admin.consensus, std::slice::from_ref(&write.id), done).await
         }
+        _none => Ok(done),
     }
+}
 
-    async fn write_step(
-        &self,
-        by: &Actor,
-        write: &ObjectWrite,
-        current: Arc<Catalog>,
-        outcome: &Lock<Outcome>,
-    ) -> Result<ChangeStep, AdminError> {
-        let seen = objects::export(&current, &write.reach, &write.id);
-        if let Err(refusal) = write.check_conditions(&current, seen.as_ref()) {
-            let mut outcome = outcome.lock();
-            if !outcome.was_proposed || outcome.object != seen {
-                return Err(refusal);
-            }
-            outcome.refusal = Some(refusal);
-            return Ok(ChangeStep::Unchanged(String::new()));
+async fn write_step(
+    admin: &AdminState,
+    by: &Actor,
+    write: &ObjectWrite,
+    current: Arc<Catalog>,
+    outcome: &Lock<Outcome>,
+) -> Result<ChangeStep, AdminError> {
+    let seen = objects::export(&current, &write.reach, &write.id);
+    if let Err(refusal) = write.check_conditions(&current, seen.as_ref()) {
+        let mut outcome = outcome.lock();
+        if !outcome.was_proposed || outcome.object != seen {
+            return Err(refusal);
         }
-        let ResolvedChange { mut plan, changes, credentials, next, .. } =
-            self.plan_object(by, write, &current).await?;
-        let credentials = self.new_credentials(&credentials)?;
-        plan.credentials = credentials.iter().map(|credential| credential.of.clone()).collect();
-        let text = plan.to_string();
-        let object = objects::export(&next, &write.reach, &write.id);
-        if plan.is_empty() {
-            // The plan of an earlier proposal stays, because that proposal may be the reason.
-            let mut outcome = outcome.lock();
-            outcome.object = object;
-            if !outcome.was_proposed {
-                outcome.plan = plan;
-            }
-            return Ok(ChangeStep::Unchanged(text));
-        }
-        write.check_owner(&current, &next)?;
-        let change = CatalogChange {
-            base: current.epoch,
-            changes,
-            credentials: self.seal_credentials(&credentials)?,
-            by: by.name.clone(),
-            note: write.note.clone(),
-        };
-        *outcome.lock() = Outcome { plan, object, was_proposed: !write.dry_run, refusal: None };
-        Ok(if write.dry_run {
-            ChangeStep::Unchanged(text)
-        } else {
-            ChangeStep::Propose(Command::ChangeCatalog(change), text)
-        })
+        outcome.refusal = Some(refusal);
+        return Ok(ChangeStep::Unchanged(String::new()));
     }
+    let ResolvedChange { mut plan, changes, credentials, next, .. } =
+        plan_object(admin, by, write, &current).await?;
+    let credentials = new_credentials(admin, &credentials)?;
+    plan.credentials = credentials.iter().map(|credential| credential.of.clone()).collect();
+    let text = plan.to_string();
+    let object = objects::export(&next, &write.reach, &write.id);
+    if plan.is_empty() {
+        // The plan of an earlier proposal stays, because that proposal may be the reason.
+        let mut outcome = outcome.lock();
+        outcome.object = object;
+        if !outcome.was_proposed {
+            outcome.plan = plan;
+        }
+        return Ok(ChangeStep::Unchanged(text));
+    }
+    write.check_owner(&current, &next)?;
+    let change = CatalogChange {
+        base: current.epoch,
+        changes,
+        credentials: seal_credentials(admin, &credentials)?,
+        by: by.name.clone(),
+        note: write.note.clone(),
+    };
+    *outcome.lock() = Outcome { plan, object, was_proposed: !write.dry_run, refusal: None };
+    Ok(if write.dry_run {
+        ChangeStep::Unchanged(text)
+    } else {
+        ChangeStep::Propose(Command::ChangeCatalog(change), text)
+    })
+}
 
-    /// Returns the valid and authorized change.
-    async fn plan_object(
-        &self,
-        by: &Actor,
-        write: &ObjectWrite,
-        current: &Arc<Catalog>,
-    ) -> Result<ResolvedChange, AdminError> {
-        if write.verb == Verb::Delete {
-            let removal = self.removal(by, current, &BTreeSet::from([write.id.clone()])).await?;
-            if !removal.faults.is_empty() {
-                let message = "nothing was deleted; delete or change the dependent objects first:";
-                return Err(AdminError::invalid(message, removal.faults));
-            }
-            return Ok(removal);
+/// Returns the valid and authorized change.
+async fn plan_object(
+    admin: &AdminState,
+    by: &Actor,
+    write: &ObjectWrite,
+    current: &Arc<Catalog>,
+) -> Result<ResolvedChange, AdminError> {
+    if write.verb == Verb::Delete {
+        let removal = authorized_removal(admin, by, current, &BTreeSet::from([write.id.clone()])).await?;
+        if !removal.faults.is_empty() {
+            let message = "nothing was deleted; delete or change the dependent objects first:";
+            return Err(AdminError::invalid(message, removal.faults));
         }
-        let files = vec![objects::file(write.kind, &write.id, write.wanted_fields(current)?)];
-        let secrets = ResolvedSecrets::default();
-        let request = ApplyRequest { files, prune: false, note: String::new(), base: None, secrets };
-        let request = self.with_vault_secrets(by, request).await?.map_err(invalid)?;
-        match self.resolved(by, &request, current).await? {
-            // The parser's errors come first, because they have better hints.
-            Ok(resolved) if resolved.faults.is_empty() => write.check_types().map(|()| resolved),
-            Ok(ResolvedChange { faults, .. }) | Err(faults) => Err(invalid(faults)),
-        }
+        return Ok(removal);
+    }
+    let files = vec![objects::file(write.kind, &write.id, write.wanted_fields(current)?)];
+    let secrets = ResolvedSecrets::default();
+    let request = ApplyRequest { files, prune: false, note: String::new(), base: None, secrets };
+    let request = with_vault_secrets(admin, by, request).await?.map_err(invalid)?;
+    match resolve_change(admin, by, &request, current).await? {
+        // The parser's errors come first, because they have better hints.
+        Ok(resolved) if resolved.faults.is_empty() => write.check_types().map(|()| resolved),
+        Ok(ResolvedChange { faults, .. }) | Err(faults) => Err(invalid(faults)),
     }
 }
 

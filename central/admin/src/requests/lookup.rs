@@ -43,7 +43,7 @@ pub(super) async fn show(
 ) -> ApiResult<api::RequestResponse> {
     let request = refusals::parse_request(&request)?;
     let reach = by.grants.reach(Permission::ReadUsage);
-    let _permit = admin.begin_fan_out()?;
+    let _permit = admin.queries.begin()?;
     let receipts = read_receipts(&admin, request, &reach).await;
     let is_own = |entry: &&(Name, Receipt)| matches!(entry.1.kind, ReceiptKind::Call | ReceiptKind::Shadow);
     let own = receipts.iter().flatten().find(is_own).cloned();
@@ -98,13 +98,13 @@ async fn ask_edges(
     reach: &Reach,
     own: Option<&(Name, Receipt)>,
 ) -> EdgeSearch {
-    let mut edges = admin.edge_nodes();
+    let mut edges = admin.queries.edge_nodes();
     edges.retain(|edge| own.is_none_or(|(writer, _receipt)| edge.name == *writer));
     let reads_failure_log =
         own.is_none_or(|(_edge, receipt)| receipt.outcome != Outcome::Complete || receipt.attempts > 1);
     let query = RecentQuery::Find(FindQuery { request, tenants: tenant_scope(reach), reads_failure_log });
     let mut replies =
-        admin.fan_out_unless_silent::<FindReply>(edges, &exchange::REQUESTS, &query, FIND_TIMEOUT);
+        admin.queries.fan_out_unless_silent::<FindReply>(edges, &exchange::REQUESTS, &query, FIND_TIMEOUT);
     let mut search = EdgeSearch::default();
     while let Some((edge, reply)) = replies.next().await {
         match reply {

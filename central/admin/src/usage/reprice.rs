@@ -15,7 +15,7 @@ use usage_store::{ReceiptQuery, UsageFilter, UsageQuery};
 use wire::catalog::Catalog;
 
 use super::UsageParams;
-use crate::credit::Justification;
+use crate::credit::{Justification, commit_decision};
 use crate::http::error::AdminError;
 use crate::http::extract::JsonBody;
 use crate::http::routes::RouteTable;
@@ -51,7 +51,8 @@ async fn reprice(
     };
     if !request.dry_run && changed > 0 {
         let kind = DecisionKind::Reprice(Box::new(repricing));
-        let decided = admin.decide(&by, kind, Justification { id: None, reason: request.reason }).await?;
+        let decided =
+            commit_decision(&admin, &by, kind, Justification { id: None, reason: request.reason }).await?;
         response.decision = Some(decided.id);
     }
     Ok(Json(response))
