@@ -28,9 +28,9 @@ pub(crate) fn run(arguments: &BackupArgs) -> CliResult {
 fn create(CreateArgs { file, local, report }: &CreateArgs) -> CliResult {
     let file = file.as_ref().ok_or_else(|| CliError::new(ExitReason::Usage, "name the file to write"))?;
     check_destination(file)?;
-    commands::admin::with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         refuse_other_file(file).await?;
-        let summary = save(&admin, file, *local).await?;
+        let summary = save(admin, file, *local).await?;
         show(&format!("wrote and verified {}", file.display()), &summary, report.json)
     })
 }
@@ -158,7 +158,7 @@ fn show(heading: &str, summary: &BackupSummary, as_json: bool) -> CliResult {
 fn describe(summary: &BackupSummary) {
     let BackupSummary { manifest, bytes, keys, receipts, missing_entries, audit_records, seal_keys } =
         summary;
-    let taken = out::utc(manifest.created.as_millis());
+    let taken = out::utc(manifest.created);
     out::line(format_args!("  taken {taken} from {} of mesh {}", manifest.node, manifest.mesh));
     out::line(format_args!(
         "  era {}, epoch {}, log index {}, level {}",

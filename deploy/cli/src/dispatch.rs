@@ -1,7 +1,7 @@
 //! Calls the function of each command.
 
-use commands::admin;
-use commands::admin::objects;
+use commands::admin::{self, budgets, catalog, objects};
+use commands::args::BillsCommand;
 use commands::args::regions::RegionsCommand;
 use commands::args::tree::{
     Auth, Budgets, Command, Config, Guardrails, Keys, Mcp, Models, Nodes, Process, Regions, Requests, Routes,
@@ -18,7 +18,9 @@ pub(crate) fn run(command: Command) -> CliResult {
         Command::Serve(options) => serve::run(options),
         Command::Up(options) => up::run(&options),
         Command::Console(options) => admin::console::run(&options),
-        Command::Status { all, history, report } => admin::status(&report, all, history),
+        Command::Status { all, history, report } => {
+            report.run(async |client| admin::status::show(client, report.json, all, history).await)
+        }
         Command::Doctor(options) => doctor::run(&options),
         Command::Providers(verb) => objects::run(&verb.0),
         Command::Models { command, json } => run_models(command, json),
@@ -40,14 +42,18 @@ pub(crate) fn run(command: Command) -> CliResult {
         Command::Keys(Keys::Object(verb)) => objects::run(&verb.0),
         Command::Keys(Keys::Lifecycle(command)) => admin::keys::run(&command),
         Command::People(command) => admin::people::run(&command),
-        Command::Budgets { command: None, budget, report } => admin::show_budgets(budget.as_ref(), &report),
+        Command::Budgets { command: None, budget, report } => {
+            report.run(async |client| budgets::show(client, budget.as_ref(), report.json).await)
+        }
         Command::Budgets { command: Some(command), .. } => run_budgets(command),
         Command::Auth(command) => run_auth(command),
         Command::Requests(Requests::List(options)) => admin::requests::list(&options),
         Command::Requests(Requests::Content(command)) => admin::content::run(&command),
         Command::Requests(Requests::Capture(command)) => admin::capture::run(&command),
         Command::Explain(options) => admin::explain::run(&options),
-        Command::Usage { command: None, totals } => admin::usage(&totals),
+        Command::Usage { command: None, totals } => {
+            totals.chosen.report.run(async |client| admin::usage::show(client, &totals).await)
+        }
         Command::Usage { command: Some(command), .. } => run_usage(command),
         Command::Config { command, json } => run_config(command, json),
         Command::Reload(report) => serve::request::reload(&report),
@@ -93,10 +99,12 @@ fn run_models(command: Models, json: bool) -> CliResult {
 fn run_budgets(command: Budgets) -> CliResult {
     match command {
         Budgets::Object(verb) => objects::run(&verb.0),
-        Budgets::List(report) => admin::list_budgets(&report),
-        Budgets::Correct(options) => admin::correct_budget(&options),
-        Budgets::Leases(options) => admin::leases(&options),
-        Budgets::Ledger(command) => admin::ledger(&command),
+        Budgets::List(report) => report.run(async |client| budgets::list(client, None, report.json).await),
+        Budgets::Correct(options) => {
+            options.report.run(async |client| budgets::correct(client, &options).await)
+        }
+        Budgets::Leases(options) => admin::leases::run(&options),
+        Budgets::Ledger(command) => admin::ledger::run(&command),
     }
 }
 
@@ -115,9 +123,13 @@ fn run_auth(command: Auth) -> CliResult {
 
 fn run_usage(command: UsageCommand) -> CliResult {
     match command {
-        UsageCommand::Receipts(options) => admin::receipts(&options),
+        UsageCommand::Receipts(options) => {
+            options.chosen.report.run(async |client| admin::receipts::show(client, &options).await)
+        }
         UsageCommand::Export(options) => admin::events::export_receipts(&options),
-        UsageCommand::Bills(command) => admin::bills(&command),
+        UsageCommand::Bills(BillsCommand::Check(options)) => {
+            options.report.run(async |client| admin::bills::check(client, &options).await)
+        }
         UsageCommand::Reprice(options) => admin::reprice::run(&options),
         UsageCommand::Currency(command) => admin::events::currency(&command),
         UsageCommand::Store(UsageStoreCommand::Migration(command)) => admin::usage_store::run(&command),
@@ -129,11 +141,16 @@ fn run_usage(command: UsageCommand) -> CliResult {
 
 fn run_config(command: Config, json: bool) -> CliResult {
     match command {
-        Config::Show { kind, name, report } => admin::get(kind.as_deref(), name.as_deref(), &report),
+        Config::Show { kind, name, report } => report
+            .run(async |client| catalog::get(client, kind.as_deref(), name.as_deref(), report.json).await),
         Config::Edit(options) => admin::edit::set(&options),
         Config::Delete(options) => admin::edit::delete(&options),
-        Config::Plan { files, exit_code, report } => admin::plan(&files, exit_code, &report),
-        Config::Export { take_over, report } => admin::export(take_over, &report),
+        Config::Plan { files, exit_code, report } => {
+            report.run(async |client| catalog::plan(client, &files, exit_code, &report).await)
+        }
+        Config::Export { take_over, report } => {
+            report.run(async |client| catalog::export(client, take_over, report.json).await)
+        }
         Config::Check { role, file } => node::check(role, &file, json),
         Config::Tokenizer { file, count } => tokenizer::check(&file, count.as_deref(), json),
         Config::Integrations(verb) => objects::run(&verb.0),
@@ -141,11 +158,12 @@ fn run_config(command: Config, json: bool) -> CliResult {
         Config::Init(options) => init::run(&options),
         Config::Import(command) => ::import::litellm::run(&command),
         Config::Validate(options) => validate::run(&options),
-        Config::Apply { files, note, base, confirm, report } => {
-            admin::apply(&files, &note, base, confirm.yes, &report)
+        Config::Apply { files, note, base, confirm, report } => report
+            .run(async |client| catalog::apply(client, &files, &note, base, confirm.yes, report.json).await),
+        Config::History(report) => report.run(async |client| catalog::epochs(client, report.json).await),
+        Config::Rollback(options) => {
+            options.report.run(async |client| catalog::rollback(client, &options).await)
         }
-        Config::History(report) => admin::epochs(&report),
-        Config::Rollback(options) => admin::rollback(&options),
         Config::Schema(options) => print_text(schemas::text(options.kind)),
         Config::Openapi => print_text(central::admin::openapi()),
         Config::Webhooks(command) => admin::events::webhooks(&command),
@@ -157,9 +175,11 @@ fn run_nodes(command: Nodes) -> CliResult {
         Nodes::Identities(command) => admin::identities::nodes(&command),
         Nodes::Join(options) => join::run(&options),
         Nodes::JoinTokens(command) => admin::identities::tokens(&command),
-        Nodes::Members(command) => admin::members(command),
+        Nodes::Members(command) => admin::members::run(&command),
         Nodes::Pki { command, json } => pki::run(command, json),
-        Nodes::Level { to, report } => admin::level(to, &report),
+        Nodes::Level { to, report } => {
+            report.run(async |client| catalog::raise_level(client, to, report.json).await)
+        }
         Nodes::Limits { default, report } => admin::limits::run(default.as_deref(), &report),
         Nodes::Storage(command) => admin::storage::run(&command),
         Nodes::Demo(options) => node::demo(options),

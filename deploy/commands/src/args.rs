@@ -47,7 +47,8 @@ use clap::{ColorChoice, Parser};
 
 pub(crate) use admin::ConfirmArgs;
 pub use admin::{AdminArgs, ReportArgs};
-pub(crate) use bills::{BillsCheckArgs, BillsCommand};
+pub(crate) use bills::BillsCheckArgs;
+pub use bills::BillsCommand;
 pub use budgets::Leases;
 pub(crate) use budgets::{CorrectArgs, LeasesCommand};
 pub(crate) use catalog::FileArgs;

@@ -161,9 +161,9 @@ impl AdminClient {
         Self { preferred: AtomicUsize::new(preferred.unwrap_or(0)), members: Some(cache), ..self }
     }
 
-    /// The same client, for a request that takes longer than a commit.
-    pub(crate) fn with_timeout(self, response_timeout: Duration) -> Self {
-        Self { response_timeout, ..self }
+    /// Sets the time for responses, for a request that takes longer than a commit.
+    pub(crate) const fn set_timeout(&mut self, timeout: Duration) {
+        self.response_timeout = timeout;
     }
 
     /// The same client, for a command that tells its user while it waits.

@@ -243,7 +243,7 @@ async fn resolve(host: &Host, central: &[HostPort]) -> (Vec<SocketAddr>, Vec<Str
 
 fn report(options: &JoinArgs, credentials: &NodeCredentials, changed: bool) -> CliResult {
     let identity = credentials.identity();
-    let expires = credentials.expires().as_millis();
+    let expires = credentials.expires();
     if options.json {
         let result =
             serde_json::json!({ "identity": identity.to_string(), "expires": expires, "changed": changed });

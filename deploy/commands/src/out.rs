@@ -12,11 +12,14 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::LazyLock;
 
+use base::WallMs;
 use clap::builder::styling::Style;
+use serde::Serialize;
 use settings::escape_controls;
-use time::OffsetDateTime;
 
-pub use table::Table;
+use crate::failure::{CliError, CliResult};
+
+pub use table::{Table, TableBuilder};
 
 /// The argument values that contain a line break. In a message, their line breaks are not the message's own.
 static MULTILINE_ARGUMENTS: LazyLock<Vec<String>> = LazyLock::new(|| {
@@ -31,6 +34,16 @@ static MULTILINE_ARGUMENTS: LazyLock<Vec<String>> = LazyLock::new(|| {
 /// Prints a result followed by a newline.
 pub fn line(text: impl Display) {
     raw(&format!("{text}\n"));
+}
+
+/// Prints a command's result: as JSON, or else by `as_text`.
+pub fn report(as_json: bool, result: &impl Serialize, as_text: impl FnOnce()) -> CliResult {
+    if as_json {
+        line(serde_json::to_string_pretty(result).map_err(CliError::local)?);
+    } else {
+        as_text();
+    }
+    Ok(())
 }
 
 /// Prints a result as JSON.
@@ -99,18 +112,9 @@ pub fn shell_quote(path: &std::path::Path) -> String {
     if text.chars().all(plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
 
-/// Formats Unix milliseconds as a UTC date and time.
-pub fn utc(ms: u64) -> String {
-    let at = i64::try_from(ms / 1_000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
-    at.map_or_else(
-        || format!("{ms} ms"),
-        |at| {
-            let month = u8::from(at.month());
-            let day = at.day();
-            let (hour, minute, second) = at.to_hms();
-            format!("{}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z", at.year())
-        },
-    )
+/// Formats an instant as a UTC date and time.
+pub fn utc(at: WallMs) -> String {
+    at.timestamp().strftime("%F %TZ").to_string()
 }
 
 #[cfg(test)]

@@ -262,8 +262,8 @@ fn show_file(host: &Host, path: &Path, json_rows: &mut Option<Vec<Value>>) -> Cl
             "{}: {}, {validity} ({} to {}), signed by {}, sha256 {}",
             path.display(),
             info.subject,
-            utc(info.begins.as_millis()),
-            utc(info.expires.as_millis()),
+            utc(info.begins),
+            utc(info.expires),
             info.issuer,
             info.fingerprint
         );

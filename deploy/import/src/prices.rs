@@ -32,6 +32,6 @@ pub fn run(command: &PricesCommand) -> CliResult {
 
 /// The current time in RFC 3339 and UTC. Such times sort as text.
 pub fn now() -> String {
-    let now = commands::process::block_on(async { Ok(runtime::Host::real().wall().as_millis()) });
+    let now = commands::process::block_on(async { Ok(runtime::Host::real().wall()) });
     commands::out::utc(now.unwrap_or_default()).replace(' ', "T")
 }

@@ -84,7 +84,7 @@ async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, 
     if central::backup::has_data(host, &target.data).await {
         let manifest = &backup.summary.manifest;
         let data = target.data.display();
-        let taken = out::utc(manifest.created.as_millis());
+        let taken = out::utc(manifest.created);
         let question =
             format!("Replace the data in {data} with the state of mesh {} at {taken}?", manifest.mesh);
         confirm(&question, arguments.yes)?;
@@ -220,7 +220,7 @@ fn is_one_machine(report: &RestoreReport, arguments: &RestoreArgs) -> bool {
 }
 
 fn show_briefly(report: &RestoreReport, arguments: &RestoreArgs) {
-    let taken = out::utc(report.backup.manifest.created.as_millis());
+    let taken = out::utc(report.backup.manifest.created);
     out::line(format_args!(
         "restored {}: the configuration, keys and spending of {taken}\n\
          Later changes are lost, so revoke or pause again any key, certificate or role that you withdrew since.\n\
@@ -247,7 +247,7 @@ fn show(report: &RestoreReport, arguments: &RestoreArgs) {
     if let Some(dir) = &report.replaced {
         out::line(format_args!("Its former data is in {}; delete that when the mesh works.", dir.display()));
     }
-    let taken = out::utc(report.backup.manifest.created.as_millis());
+    let taken = out::utc(report.backup.manifest.created);
     out::line(format_args!("\nThe backup does not know what happened after {taken}:"));
     let minted = if arguments.expire_keys {
         format!(

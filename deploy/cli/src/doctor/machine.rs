@@ -136,11 +136,11 @@ fn describe(path: &Path) -> Result<CertificateInfo, String> {
 
 fn validity(path: &Path, info: &CertificateInfo, now: WallMs, renew: &str, findings: &mut Findings) {
     let path = path.display();
-    let until = utc(info.expires.as_millis());
+    let until = utc(info.expires);
     let left = info.expires.since(now);
     if now < info.begins {
-        let begins = utc(info.begins.as_millis());
-        let now = utc(now.as_millis());
+        let begins = utc(info.begins);
+        let now = utc(now);
         let message = format!("{path} is valid only from {begins}, and this machine's clock says {now}");
         findings.problem(
             Area::Clocks,

@@ -198,7 +198,7 @@ fn check_clock(own: WallMs, central: WallMs) -> CliResult {
         return Ok(());
     }
     let direction = if own > central { "ahead of" } else { "behind" };
-    let time = out::utc(central.as_millis());
+    let time = out::utc(central);
     let message =
         format!("this machine's clock is {} s {direction} the mesh's, which shows {time}", skew.as_secs());
     Err(CliError::local(message).hint(CLOCK_HINT))

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use commands::admin::{edit, objects, with_admin};
+use commands::admin::{edit, objects};
 use commands::args::ReportArgs;
 use commands::failure::{CliError, CliResult, ExitReason};
 use commands::gateway::directory::ServeDirectory;
@@ -33,7 +33,7 @@ pub(crate) async fn next(host: &Host, dir: &ServeDirectory, hangups: &mut Signal
 }
 
 pub(crate) fn reload(report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let has_files = |dir: &ServeDirectory| {
             matches!(RunningInfo::load(dir), Ok(Some(RunningInfo { last_reload: Some(_), .. })))
         };
@@ -44,7 +44,7 @@ pub(crate) fn reload(report: &ReportArgs) -> CliResult {
                 .hint("changes by commands and in the console need no reload; restart `serve` to use a new portolan.yaml, or load a file with `portolan config apply -f FILE`")
         })?;
         // A killed gateway leaves its description behind.
-        current_epoch(&admin).await?;
+        current_epoch(admin).await?;
         let host = Host::real();
         let text = tokio::select! {
             biased;
@@ -54,9 +54,9 @@ pub(crate) fn reload(report: &ReportArgs) -> CliResult {
             }
             never = show_wait(&host, "reloading", host.now()) => match never {},
         };
-        objects::await_edges(&admin).await;
+        objects::await_edges(admin).await;
         if report.json {
-            out::json(&serde_json::json!({"epoch": current_epoch(&admin).await?, "text": text}));
+            out::json(&serde_json::json!({"epoch": current_epoch(admin).await?, "text": text}));
         } else {
             edit::print_steps(&text);
         }

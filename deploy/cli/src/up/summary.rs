@@ -74,16 +74,15 @@ pub(super) fn print_next_steps(
     upstream: Option<&DemoUpstream>,
     took: Duration,
 ) {
-    let mut table = out::Table::new(&["edge", "HTTPS (1.1, 2, 3)", "HTTP", "local models"]);
-    for edge in &layout.edges {
-        let own = layout.demos.iter().any(|demo| demo.region == edge.region.as_str());
-        table.row(vec![
-            edge.name.clone(),
-            format!("https://{}", edge.secure),
-            format!("http://{}", edge.plain),
-            if own { "demo-small, demo-embedding" } else { "none (forwards to other regions)" }.to_owned(),
-        ]);
-    }
+    let table = out::Table::of(&layout.edges)
+        .column("edge", |edge| &edge.name)
+        .column("HTTPS (1.1, 2, 3)", |edge| format!("https://{}", edge.secure))
+        .column("HTTP", |edge| format!("http://{}", edge.plain))
+        .column("local models", |edge| {
+            let own = layout.demos.iter().any(|demo| demo.region == edge.region.as_str());
+            if own { "demo-small, demo-embedding" } else { "none (forwards to other regions)" }
+        })
+        .build();
     out::line(format_args!(
         "A mesh of {} central nodes and {} regions is ready ({:.1} s).\n\n{}",
         layout.centrals.len(),
@@ -151,14 +150,23 @@ pub(super) fn print_console(layout: &LocalMeshLayout, children: &ChildProcesses,
 
 /// For each region, the commands that pause and resume all its processes.
 fn outage_commands(layout: &LocalMeshLayout, children: &ChildProcesses) -> out::Table {
-    let mut table = out::Table::new(&["region", "pause", "resume"]);
-    for region in &layout.regions {
-        let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
-        let edges = layout.edges.iter().map(|node| (node.region.as_str(), &node.name));
-        let demos = layout.demos.iter().map(|demo| (demo.region.as_str(), &demo.name));
-        let own = centrals.chain(edges).chain(demos).filter(|(of, _name)| *of == region.as_str());
-        let pids = own.map(|(_of, name)| children.pid(name).to_string()).collect::<Vec<_>>().join(" ");
-        table.row(vec![region.to_string(), format!("kill -STOP {pids}"), format!("kill -CONT {pids}")]);
-    }
-    table
+    out::Table::of(&layout.regions)
+        .column("region", |region| region)
+        .column("pause", |region| {
+            let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
+            let edges = layout.edges.iter().map(|node| (node.region.as_str(), &node.name));
+            let demos = layout.demos.iter().map(|demo| (demo.region.as_str(), &demo.name));
+            let own = centrals.chain(edges).chain(demos).filter(|(of, _name)| *of == region.as_str());
+            let pids = own.map(|(_of, name)| children.pid(name).to_string()).collect::<Vec<_>>().join(" ");
+            format!("kill -STOP {pids}")
+        })
+        .column("resume", |region| {
+            let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
+            let edges = layout.edges.iter().map(|node| (node.region.as_str(), &node.name));
+            let demos = layout.demos.iter().map(|demo| (demo.region.as_str(), &demo.name));
+            let own = centrals.chain(edges).chain(demos).filter(|(of, _name)| *of == region.as_str());
+            let pids = own.map(|(_of, name)| children.pid(name).to_string()).collect::<Vec<_>>().join(" ");
+            format!("kill -CONT {pids}")
+        })
+        .build()
 }

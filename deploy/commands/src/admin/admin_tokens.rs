@@ -3,7 +3,6 @@
 use central_api::{CreateAdminTokenRequest, CredentialTransfer, routes};
 
 use super::whoami::roles;
-use super::{print_json, with_admin};
 use crate::args::login::{AdminTokensCommand, CreateAdminTokenArgs, TransferArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
@@ -12,43 +11,31 @@ use crate::out::{self, Table, utc};
 
 pub fn run(command: &AdminTokensCommand) -> CliResult {
     match command {
-        AdminTokensCommand::Create(options) => {
-            with_admin(&options.report.reach, |admin| async move { create(&admin, options).await })
-        }
-        AdminTokensCommand::List(report) => {
-            with_admin(&report.reach, |admin| async move { list(&admin, report.json).await })
-        }
-        AdminTokensCommand::Revoke { name, confirm: ask, report } => {
-            with_admin(&report.reach, |admin| async move {
-                confirm(
-                    &format!("Permanently revoke token {name} in the mesh at {}?", admin.address()),
-                    ask.yes,
-                )?;
-                let row = admin.call(routes::REVOKE_ADMIN_TOKEN.at(name)).await?;
-                if report.json {
-                    return print_json(&row);
-                }
-                out::line(format_args!("revoked token {name}"));
-                Ok(())
-            })
-        }
+        AdminTokensCommand::Create(options) => options.report.run(async |admin| create(admin, options).await),
+        AdminTokensCommand::List(report) => report.run(async |admin| list(admin, report.json).await),
+        AdminTokensCommand::Revoke { name, confirm: ask, report } => report.run(async |admin| {
+            confirm(
+                &format!("Permanently revoke token {name} in the mesh at {}?", admin.address()),
+                ask.yes,
+            )?;
+            let row = admin.call(routes::REVOKE_ADMIN_TOKEN.at(name)).await?;
+            out::report(report.json, &row, || out::line(format_args!("revoked token {name}")))
+        }),
     }
 }
 
 pub fn transfer(TransferArgs { only, from, dry_run, report }: &TransferArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let request = CredentialTransfer { from: from.clone(), only: only.clone(), dry_run: *dry_run };
         let done = admin.send(routes::TRANSFER_CREDENTIALS, &request).await?;
-        if report.json {
-            return print_json(&done);
-        }
-        done.credentials.iter().for_each(out::line);
-        match (done.credentials.is_empty(), dry_run) {
-            (true, _) => out::stderr_line(format_args!("{from} is the source of no valid credential.")),
-            (false, true) => out::stderr_line("Nothing was changed."),
-            (false, false) => out::stderr_line("These now last as long as your own access."),
-        }
-        Ok(())
+        out::report(report.json, &done, || {
+            done.credentials.iter().for_each(out::line);
+            match (done.credentials.is_empty(), dry_run) {
+                (true, _) => out::stderr_line(format_args!("{from} is the source of no valid credential.")),
+                (false, true) => out::stderr_line("Nothing was changed."),
+                (false, false) => out::stderr_line("These now last as long as your own access."),
+            }
+        })
     })
 }
 
@@ -60,17 +47,15 @@ async fn create(admin: &AdminClient, options: &CreateAdminTokenArgs) -> CliResul
         expires_in_s: Some(options.expires_in),
     };
     let created = admin.send(routes::CREATE_ADMIN_TOKEN, &request).await?;
-    if options.report.json {
-        return print_json(&created);
-    }
-    out::line(&created.secret);
-    out::stderr_line(format_args!(
-        "Token {} ({}) expires at {} and is not shown again. Pass it in PORTOLAN_TOKEN.",
-        created.token.name,
-        roles(&created.token.roles),
-        utc(created.token.expires.as_millis())
-    ));
-    Ok(())
+    out::report(options.report.json, &created, || {
+        out::line(&created.secret);
+        out::stderr_line(format_args!(
+            "Token {} ({}) expires at {} and is not shown again. Pass it in PORTOLAN_TOKEN.",
+            created.token.name,
+            roles(&created.token.roles),
+            utc(created.token.expires)
+        ));
+    })
 }
 
 async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
@@ -82,24 +67,15 @@ async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
             .await?;
         tokens.append(&mut page.items);
     }
-    if as_json {
-        return print_json(&tokens);
-    }
-    if tokens.is_empty() {
-        out::line("no tokens; create one with `portolan auth tokens create NAME --role ROLE`");
-        return Ok(());
-    }
-    let mut table = Table::new(&["name", "state", "roles", "created by", "expires", "last used"]);
-    for token in tokens {
-        table.row(vec![
-            token.name.to_string(),
-            token.state,
-            roles(&token.roles),
-            token.created_by,
-            utc(token.expires.as_millis()),
-            token.last_used.map_or_else(|| "never".to_owned(), |at| utc(at.as_millis())),
-        ]);
-    }
-    table.print(0);
-    Ok(())
+    out::report(as_json, &tokens, || {
+        Table::of(&tokens)
+            .column("name", |token| &token.name)
+            .column("state", |token| &token.state)
+            .column("roles", |token| roles(&token.roles))
+            .column("created by", |token| &token.created_by)
+            .column("expires", |token| utc(token.expires))
+            .column("last used", |token| token.last_used.map_or_else(|| "never".to_owned(), utc))
+            .build()
+            .print_or("no tokens; create one with `portolan auth tokens create NAME --role ROLE`")
+    })
 }

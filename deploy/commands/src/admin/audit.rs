@@ -11,8 +11,8 @@ use runtime::{DiskFile, Host, OpenMode};
 use serde::Serialize;
 use serde_json::json;
 
+use super::print_json;
 use super::usage::QueryString;
-use super::{print_json, with_admin};
 use crate::args::audit::{AuditCommand, ListAuditArgs};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult};
@@ -26,12 +26,12 @@ const MAX_NAMED_OBJECTS: usize = 3;
 pub fn run(command: &AuditCommand) -> CliResult {
     match command {
         AuditCommand::List(options) => {
-            with_admin(&options.report.reach, |admin| async move { list(&admin, options).await })
+            options.report.run(async |admin| { list(admin, options).await })
         }
         AuditCommand::Export { file, format, report } => {
-            with_admin(&report.reach, |admin| async move { export(&admin, file, format, report.json).await })
+            report.run(async |admin| { export(admin, file, format, report.json).await })
         }
-        AuditCommand::Checkpoint { report } => with_admin(&report.reach, |admin| async move {
+        AuditCommand::Checkpoint { report } => report.run(async |admin| {
             let checkpoint = admin.call(routes::GET_AUDIT_CHECKPOINT).await?;
             if checkpoint.signature.is_none() {
                 out::stderr_line(
@@ -79,21 +79,20 @@ async fn list(admin: &AdminClient, options: &ListAuditArgs) -> CliResult {
     if cursor.is_some() {
         out::stderr_line(format_args!("note: older records may match too; raise --limit, which is {wanted}"));
     }
-    if options.report.json {
-        return print_json(&records);
-    }
-    if records.is_empty() {
-        out::line("no audit records match");
-    } else if options.diff {
-        records.iter().flat_map(detailed).for_each(out::line);
-    } else {
-        let mut table = Table::new(&["seq", "time", "actor", "from", "action", "tenant", "result", "what"]);
-        for record in &records {
-            table.row(cells(record));
+    out::report(options.report.json, &records, || {
+        if records.is_empty() {
+            out::line("no audit records match");
+        } else if options.diff {
+            records.iter().flat_map(detailed).for_each(out::line);
+        } else {
+            let mut table =
+                Table::new(&["seq", "time", "actor", "from", "action", "tenant", "result", "what"]);
+            for record in &records {
+                table.row(cells(record));
+            }
+            table.print(0);
         }
-        table.print(0);
-    }
-    Ok(())
+    })
 }
 
 fn cells(record: &AuditRecord) -> Vec<String> {
@@ -102,7 +101,7 @@ fn cells(record: &AuditRecord) -> Vec<String> {
     let times = if record.count > 1 { format!(" {} times", record.count) } else { String::new() };
     vec![
         record.seq.to_string(),
-        utc(record.time),
+        utc(base::WallMs::from_millis(record.time)),
         match actor.display_name.as_deref() {
             Some(readable) => format!("{readable} ({})", actor.name),
             None if actor.name.is_empty() => actor.method.clone(),

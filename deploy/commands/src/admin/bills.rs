@@ -32,7 +32,7 @@ struct BillComparison {
     lines: Vec<ComparedLine>,
 }
 
-pub(super) async fn check(admin: &AdminClient, options: &BillsCheckArgs) -> CliResult {
+pub async fn check(admin: &AdminClient, options: &BillsCheckArgs) -> CliResult {
     let text = files::read_limited(&options.file, MAX_BILL_BYTES)?;
     let columns = ColumnMapping {
         renamed: pairs(&options.column)?.into_iter().map(|(ours, theirs)| (theirs, ours)).collect(),

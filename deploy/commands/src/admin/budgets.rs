@@ -1,10 +1,8 @@
 //! `portolan budgets`: balances and manual corrections.
 
-use base::{Amount, Name, Unit, WindowId};
-use central_api::{BudgetAccount, CorrectionRequest, routes};
+use base::{Amount, Name, Unit, WallMs, WindowId};
+use central_api::{CorrectionRequest, routes};
 use settings::decimal;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use wire::catalog::Window;
 
 use super::decisions::print_decision;
@@ -19,12 +17,12 @@ use crate::out::utc;
 pub(crate) const LEASE_COLUMNS: [&str; 4] = ["at edges", "reserved", "debt", "held by"];
 
 /// Prints each budget's limit, spend and remainder.
-pub(super) async fn list(admin: &AdminClient, only: Option<&Name>, as_json: bool) -> CliResult {
+pub async fn list(admin: &AdminClient, only: Option<&Name>, as_json: bool) -> CliResult {
     print(admin, only, as_json, &LEASE_COLUMNS).await
 }
 
 /// As [`list`], with the credit that edges hold.
-pub(super) async fn show(admin: &AdminClient, only: Option<&Name>, as_json: bool) -> CliResult {
+pub async fn show(admin: &AdminClient, only: Option<&Name>, as_json: bool) -> CliResult {
     print(admin, only, as_json, &[]).await
 }
 
@@ -34,69 +32,49 @@ async fn print(admin: &AdminClient, only: Option<&Name>, as_json: bool, omitted:
     if let Some(name) = only.filter(|_| budgets.budgets.is_empty()) {
         return Err(no_budget(name));
     }
-    if as_json {
-        return super::print_json(&budgets);
-    }
-    let heading = [
-        "budget",
-        "pays for",
-        "window",
-        "limit",
-        "spent",
-        "at edges",
-        "remaining",
-        "reserved",
-        "debt",
-        "held by",
-    ];
-    let mut table = out::Table::new(&heading);
-    for row in &budgets.budgets {
-        table.row(cells(row));
-    }
-    if table.is_empty() {
-        out::line("no budgets");
-    } else {
-        table.without(omitted).print(0);
-    }
-    Ok(())
+    out::report(as_json, &budgets, || {
+        out::Table::of(&budgets.budgets)
+            .column("budget", |row| &row.budget)
+            .column("pays for", |row| &row.scope)
+            .column("window", |row| match (row.window, row.until) {
+                (Window::Rolling { seconds }, _) => format!("rolling {seconds}s"),
+                (_, Some(end)) => format!("until {}", utc(end)),
+                (_, None) => window(row.since),
+            })
+            .column("limit", |row| match row.total_limit {
+                Some(total) if total.0 != row.limit.0.saturating_mul(row.accounts) => {
+                    format!("{} in all", amount(row.unit, total))
+                }
+                _equal if row.accounts > 1 => format!("{} × {}", row.accounts, amount(row.unit, row.limit)),
+                _single => amount(row.unit, row.limit),
+            })
+            .column("spent", |row| amount(row.unit, row.spent))
+            .column("at edges", |row| amount(row.unit, row.held.saturating_sub(row.reserved)))
+            .column("remaining", |row| amount(row.unit, row.unspent.unwrap_or(row.remaining)))
+            .column("reserved", |row| amount(row.unit, row.reserved))
+            .column("debt", |row| amount(row.unit, row.debt))
+            .column("held by", |row| {
+                let of = |value: Amount| amount(row.unit, value);
+                let holders = row.holders.iter().filter(|holder| holder.held > Amount::ZERO);
+                let holders: Vec<_> = holders
+                    .map(|holder| {
+                        let ended = if holder.lives {
+                            String::new()
+                        } else {
+                            format!(" (life {}, ended)", holder.life.0)
+                        };
+                        format!("{} {}{ended}", holder.edge, of(holder.held))
+                    })
+                    .collect();
+                holders.join(", ")
+            })
+            .build()
+            .without(omitted)
+            .print_or("no budgets");
+    })
 }
 
-fn cells(row: &BudgetAccount) -> Vec<String> {
-    let of = |value: Amount| amount(row.unit, value.0.into());
-    let holders = row.holders.iter().filter(|holder| holder.held > Amount::ZERO);
-    let holders: Vec<_> = holders
-        .map(|holder| {
-            let ended =
-                if holder.lives { String::new() } else { format!(" (life {}, ended)", holder.life.0) };
-            format!("{} {}{ended}", holder.edge, of(holder.held))
-        })
-        .collect();
-    let span = match (row.window, row.until) {
-        (Window::Rolling { seconds }, _) => format!("rolling {seconds}s"),
-        (_, Some(end)) => format!("until {}", utc(end.as_millis())),
-        (_, None) => window(row.since),
-    };
-    vec![
-        row.budget.to_string(),
-        row.scope.clone(),
-        span,
-        match row.total_limit {
-            Some(total) if total.0 != row.limit.0.saturating_mul(row.accounts) => {
-                format!("{} in all", of(total))
-            }
-            _equal if row.accounts > 1 => format!("{} × {}", row.accounts, of(row.limit)),
-            _single => of(row.limit),
-        },
-        of(row.spent),
-        of(row.held.saturating_sub(row.reserved)),
-        of(row.unspent.unwrap_or(row.remaining)),
-        of(row.reserved),
-        of(row.debt),
-        holders.join(", "),
-    ]
-}
-
-pub(super) async fn correct(admin: &AdminClient, options: &CorrectArgs) -> CliResult {
+pub async fn correct(admin: &AdminClient, options: &CorrectArgs) -> CliResult {
     let budgets = admin.call(routes::LIST_BUDGET_ACCOUNTS).await?;
     let known = budgets.budgets.iter().find(|row| row.budget == options.budget);
     let unit = known.map(|row| row.unit).ok_or_else(|| no_budget(&options.budget))?;
@@ -134,10 +112,7 @@ fn parse_amount(unit: Unit, text: &str) -> Result<Amount, CliError> {
 
 /// Parses a window's start: Unix milliseconds, as in JSON output, or an RFC 3339 timestamp.
 fn parse_window(text: &str) -> Result<WindowId, CliError> {
-    let instant = || {
-        let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
-        u64::try_from(at.unix_timestamp()).ok()?.checked_mul(1_000)
-    };
+    let instant = || Some(WallMs::parse(text)?.as_millis());
     text.parse().ok().or_else(instant).map(WindowId).ok_or_else(|| {
         usage_error(format!(
             "{text:?} is not a valid window; give its start time, such as 2026-01-31T00:00:00Z"

@@ -4,7 +4,6 @@ use central_api::{CaptureResponse, CaptureRow, StartCaptureRequest, routes};
 use wire::capture::{CapturedExchange, CapturedMessage, ExchangeSummary};
 
 use super::requests::{text, warn_of_gaps};
-use super::{print_json, with_admin};
 use crate::args::ReportArgs;
 use crate::args::requests::{CaptureCommand, StartCaptureArgs};
 use crate::client::AdminClient;
@@ -13,10 +12,8 @@ use crate::out::{self, Table, utc};
 
 pub fn run(command: &CaptureCommand) -> CliResult {
     match command {
-        CaptureCommand::Start(options) => {
-            with_admin(&options.report.reach, |admin| async move { start(&admin, options).await })
-        }
-        CaptureCommand::Stop { id, delete, report } => with_admin(&report.reach, |admin| async move {
+        CaptureCommand::Start(options) => options.report.run(async |admin| start(admin, options).await),
+        CaptureCommand::Stop { id, delete, report } => report.run(async |admin| {
             let response: CaptureResponse = match *delete {
                 true => admin.call(routes::DELETE_CAPTURE.at(id)).await?,
                 false => admin.call(routes::STOP_CAPTURE.at(id)).await?,
@@ -29,32 +26,26 @@ pub fn run(command: &CaptureCommand) -> CliResult {
             let why = format!("capture {id} is {done} only at the nodes that responded");
             Err(CliError::new(ExitReason::Unreachable, why).hint("try again; it also ends by its time limit"))
         }),
-        CaptureCommand::List(report) => with_admin(&report.reach, |admin| async move {
+        CaptureCommand::List(report) => report.run(async |admin| {
             let found = admin.call(routes::LIST_CAPTURES).await?;
             warn_of_gaps(&found.unresponsive, &[]);
-            if report.json {
-                return print_json(&found);
-            }
-            print_captures(&found.captures);
-            Ok(())
+            out::report(report.json, &found, || print_captures(&found.captures))
         }),
-        CaptureCommand::Show { id, request: None, report } => with_admin(&report.reach, |admin| async move {
+        CaptureCommand::Show { id, request: None, report } => report.run(async |admin| {
             let response = admin.call(routes::GET_CAPTURE.at(id)).await?;
             print(&response, report, || print_summaries(&response.summaries))
         }),
-        CaptureCommand::Show { id, request: Some(request), report } => {
-            with_admin(&report.reach, |admin| async move {
-                let response = admin.call(routes::GET_CAPTURED_REQUEST.at(id).at(request)).await?;
-                print(&response, report, || response.exchanges.iter().for_each(print_exchange))?;
-                if response.exchanges.is_empty() {
-                    let why = format!("no exchange of {request} can be read from capture {id}");
-                    return Err(
-                        CliError::new(ExitReason::Refused, why).hint("an exchange appears once it has ended")
-                    );
-                }
-                Ok(())
-            })
-        }
+        CaptureCommand::Show { id, request: Some(request), report } => report.run(async |admin| {
+            let response = admin.call(routes::GET_CAPTURED_REQUEST.at(id).at(request)).await?;
+            print(&response, report, || response.exchanges.iter().for_each(print_exchange))?;
+            if response.exchanges.is_empty() {
+                let why = format!("no exchange of {request} can be read from capture {id}");
+                return Err(
+                    CliError::new(ExitReason::Refused, why).hint("an exchange appears once it has ended")
+                );
+            }
+            Ok(())
+        }),
     }
 }
 
@@ -86,69 +77,60 @@ async fn start(admin: &AdminClient, options: &StartCaptureArgs) -> CliResult {
 /// Prints the response's warnings, and then the response as JSON or by `as_text`.
 fn print(response: &CaptureResponse, report: &ReportArgs, as_text: impl FnOnce()) -> CliResult {
     warn_of_gaps(&response.unresponsive, &response.withheld);
-    if report.json {
-        return print_json(response);
-    }
-    as_text();
-    Ok(())
+    out::report(report.json, response, || as_text())
 }
 
 fn print_captures(captures: &[CaptureRow]) {
-    if captures.is_empty() {
-        out::line("no captures; start one with `portolan requests capture start TENANT --reason TEXT`");
-        return;
-    }
-    let heading = ["id", "tenant", "state", "started", "by", "reason", "exchanges", "skipped", "deleted in"];
-    let mut table = Table::new(&heading).text_columns(6);
-    for CaptureRow { spec, nodes } in captures {
-        let progress = || nodes.iter().map(|node| node.progress);
-        table.row(vec![
-            spec.id.to_string(),
-            spec.tenant.to_string(),
-            if progress().any(|one| one.recording) { "recording" } else { "ended" }.to_owned(),
-            utc(spec.started.as_millis()),
-            spec.by.clone(),
-            spec.reason.clone(),
-            progress().map(|one| u64::from(one.exchanges)).sum::<u64>().to_string(),
-            progress().map(|one| one.skipped).sum::<u64>().to_string(),
+    Table::of(captures)
+        .column("id", |row| &row.spec.id)
+        .column("tenant", |row| &row.spec.tenant)
+        .column("state", |CaptureRow { nodes, .. }| {
+            let progress = || nodes.iter().map(|node| node.progress);
+            if progress().any(|one| one.recording) { "recording" } else { "ended" }
+        })
+        .column("started", |row| utc(row.spec.started))
+        .column("by", |row| &row.spec.by)
+        .column("reason", |row| &row.spec.reason)
+        .column("exchanges", |CaptureRow { nodes, .. }| {
+            let progress = || nodes.iter().map(|node| node.progress);
+            progress().map(|one| u64::from(one.exchanges)).sum::<u64>()
+        })
+        .column("skipped", |CaptureRow { nodes, .. }| {
+            let progress = || nodes.iter().map(|node| node.progress);
+            progress().map(|one| one.skipped).sum::<u64>()
+        })
+        .column("deleted in", |CaptureRow { nodes, .. }| {
+            let progress = || nodes.iter().map(|node| node.progress);
             text(
                 progress()
                     .map(|one| one.expires_in_s.div_ceil(60))
                     .max()
                     .map(|minutes| format!("{minutes} min")),
-            ),
-        ]);
-    }
-    table.print(0);
+            )
+        })
+        .build()
+        .print_or("no captures; start one with `portolan requests capture start TENANT --reason TEXT`");
 }
 
 fn print_summaries(summaries: &[ExchangeSummary]) {
-    if summaries.is_empty() {
-        out::line("no exchanges");
-        return;
-    }
-    let heading = ["started", "request", "node", "key", "model", "upstream", "status", "code", "duration"];
-    let mut table = Table::new(&heading).text_columns(8);
-    for summary in summaries {
-        table.row(vec![
-            utc(summary.at.as_millis()),
-            summary.request.clone(),
-            summary.node.to_string(),
-            summary.key.to_string(),
-            summary.model.to_string(),
-            summary.upstream.to_string(),
-            text(summary.status),
-            text(summary.code.as_ref()),
-            format!("{} ms", summary.duration_ms),
-        ]);
-    }
-    table.print(0);
+    Table::of(summaries)
+        .column("started", |summary| utc(summary.at))
+        .column("request", |summary| &summary.request)
+        .column("node", |summary| &summary.node)
+        .column("key", |summary| &summary.key)
+        .column("model", |summary| &summary.model)
+        .column("upstream", |summary| &summary.upstream)
+        .column("status", |summary| text(summary.status))
+        .column("code", |summary| text(summary.code.as_ref()))
+        .column("duration", |summary| format!("{} ms", summary.duration_ms))
+        .build()
+        .print_or("no exchanges");
 }
 
 fn print_exchange(exchange: &CapturedExchange) {
     let CapturedExchange { summary, target, request, response } = exchange;
     let ExchangeSummary { at, node, upstream, duration_ms, .. } = summary;
-    out::line(format_args!("* {}: {node} to {upstream}, {duration_ms} ms", utc(at.as_millis())));
+    out::line(format_args!("* {}: {node} to {upstream}, {duration_ms} ms", utc(*at)));
     summary.code.iter().for_each(|code| out::line(format_args!("* failed with {code}")));
     print_message('>', target.clone(), request);
     print_message('<', summary.status.map(|status| status.to_string()), response);

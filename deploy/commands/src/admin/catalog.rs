@@ -131,16 +131,16 @@ fn select(catalog: &Value, kind: &str, name: Option<&str>) -> Result<Value, CliE
 
 pub async fn epochs(admin: &AdminClient, as_json: bool) -> CliResult {
     let rows = admin.call(routes::LIST_EPOCHS).await?;
-    if as_json {
-        return super::print_json(&rows);
-    }
-    let mut table = out::Table::new(&["epoch", "at", "changes", "by", "note"]);
-    for row in rows {
-        let at = utc(row.at.as_millis());
-        table.row(vec![row.epoch.to_string(), at, row.changes.to_string(), row.by, row.note]);
-    }
-    table.print(0);
-    Ok(())
+    out::report(as_json, &rows, || {
+        out::Table::of(&rows)
+            .column("epoch", |row| &row.epoch)
+            .column("at", |row| utc(row.at))
+            .column("changes", |row| &row.changes)
+            .column("by", |row| &row.by)
+            .column("note", |row| &row.note)
+            .build()
+            .print(0)
+    })
 }
 
 pub async fn rollback(admin: &AdminClient, options: &args::rollback::RollbackArgs) -> CliResult {
@@ -177,13 +177,9 @@ pub async fn revoke(admin: &AdminClient, name: &Name, as_json: bool) -> CliResul
 }
 
 /// Raises the protocol and storage level.
-pub(crate) async fn raise_level(admin: &AdminClient, to: u16, as_json: bool) -> CliResult {
+pub async fn raise_level(admin: &AdminClient, to: u16, as_json: bool) -> CliResult {
     let changed = admin.send(routes::RAISE_LEVEL, &LevelRequest { to }).await?;
-    if as_json {
-        return super::print_json(&changed);
-    }
-    out::line(changed.text);
-    Ok(())
+    out::report(as_json, &changed, || out::line(&changed.text))
 }
 
 /// Reads the files, and the variables and files that their secret fields refer to.

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use central_api::{ConsoleLink, ConsoleLinkRequest, routes};
 use settings::HostPort;
 
-use super::{print_json, with_admin};
 use crate::args::login::ConsoleArgs;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult};
@@ -19,20 +18,18 @@ const STARTUP_LINK_S: u64 = 3_600;
 pub const STARTUP_LINK_NOTE: &str = "works once, within an hour";
 
 pub fn run(options: &ConsoleArgs) -> CliResult {
-    with_admin(&options.report.reach, |admin| async move {
-        let (link, url) = find_console(&admin, options).await?;
-        if options.report.json {
-            return print_json(&link);
-        }
-        out::line(&url);
-        out::stderr_line(format_args!(
-            "This link signs one browser in as you, until {}.",
-            utc(link.expires.as_millis())
-        ));
-        if let Some(hint) = tunnel_hint(&url, admin.address()).filter(|_hint| options.url.is_none()) {
-            out::stderr_line(hint);
-        }
-        Ok(())
+    options.report.run(async |admin| {
+        let (link, url) = find_console(admin, options).await?;
+        out::report(options.report.json, &link, || {
+            out::line(&url);
+            out::stderr_line(format_args!(
+                "This link signs one browser in as you, until {}.",
+                utc(link.expires)
+            ));
+            if let Some(hint) = tunnel_hint(&url, admin.address()).filter(|_hint| options.url.is_none()) {
+                out::stderr_line(hint);
+            }
+        })
     })
 }
 

@@ -6,7 +6,6 @@ use wire::edge_query::ContentEntry;
 
 use super::requests::warn_of_gaps;
 use super::usage::QueryString;
-use super::{print_json, with_admin};
 use crate::args::content::{ContentCommand, EraseArgs, ShowContentArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
@@ -15,35 +14,25 @@ use crate::out::{self, utc};
 
 pub fn run(command: &ContentCommand) -> CliResult {
     match command {
-        ContentCommand::Show(options) => {
-            with_admin(&options.report.reach, |admin| async move { show(&admin, options).await })
-        }
-        ContentCommand::Delete { tenant, confirm: ask, report } => {
-            with_admin(&report.reach, |admin| async move {
-                confirm(
-                    &format!("Delete the content log of {tenant} in the mesh at {}?", admin.address()),
-                    ask.yes,
-                )?;
-                let deleted = admin.call(routes::DELETE_CONTENT_LOG.at(tenant)).await?;
-                if report.json {
-                    return print_json(&deleted);
-                }
-                out::line(format_args!("deleted the content log of {tenant} at every running edge"));
-                Ok(())
+        ContentCommand::Show(options) => options.report.run(async |admin| show(admin, options).await),
+        ContentCommand::Delete { tenant, confirm: ask, report } => report.run(async |admin| {
+            confirm(
+                &format!("Delete the content log of {tenant} in the mesh at {}?", admin.address()),
+                ask.yes,
+            )?;
+            let deleted = admin.call(routes::DELETE_CONTENT_LOG.at(tenant)).await?;
+            out::report(report.json, &deleted, || {
+                out::line(format_args!("deleted the content log of {tenant} at every running edge"))
             })
-        }
+        }),
     }
 }
 
 pub fn erase(EraseArgs { tenant, confirm: ask, report }: &EraseArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         confirm(&format!("Permanently erase what edges keep of {tenant} at {}?", admin.address()), ask.yes)?;
         let done = admin.call(routes::ERASE_RETAINED_CONTENT.at(tenant)).await?;
-        if report.json {
-            return print_json(&done);
-        }
-        out::line(&done.text);
-        Ok(())
+        out::report(report.json, &done, || out::line(&done.text))
     })
 }
 
@@ -60,17 +49,18 @@ async fn show(admin: &AdminClient, options: &ShowContentArgs) -> CliResult {
     }
     let page = admin.call(routes::READ_CONTENT_LOG.at(&options.tenant).query(&query)).await?;
     warn_of_gaps(&page.unresponsive, &page.withheld);
-    if options.report.json {
-        return print_json(&page);
-    }
-    if page.entries.is_empty() {
-        out::line("no matching entries");
-    }
-    page.entries.iter().for_each(print_entry);
-    if let Some(next) = page.next {
-        out::stderr_line(format_args!("older entries follow; continue with --until {}", next.as_millis()));
-    }
-    Ok(())
+    out::report(options.report.json, &page, || {
+        if page.entries.is_empty() {
+            out::line("no matching entries");
+        }
+        page.entries.iter().for_each(print_entry);
+        if let Some(next) = page.next {
+            out::stderr_line(format_args!(
+                "older entries follow; continue with --until {}",
+                next.as_millis()
+            ));
+        }
+    })
 }
 
 /// Each line of a text has a prefix, so that no text can imitate another entry.
@@ -78,7 +68,7 @@ pub(crate) fn print_entry(entry: &ContentEntry) {
     let ContentEntry { request, at, node, key, model, .. } = entry;
     out::line(format_args!(
         "* {} {request}: key {key}, model {}, at {node}",
-        utc(at.as_millis()),
+        utc(*at),
         escape_controls(model)
     ));
     for (direction, texts) in [('>', &entry.input), ('<', &entry.output)] {

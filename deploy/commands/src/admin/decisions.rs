@@ -1,53 +1,28 @@
 //! Manual ledger decisions: `portolan budgets leases lost`, and `portolan budgets ledger crashes`, `refund` and `decisions`.
 
-use base::{Incarnation, Name, Unit};
-use central_api::{
-    CrashRefundRequest, DecisionAction, DecisionResponse, DecisionRow, LostEdgeRequest, routes,
-};
+use base::Name;
+use central_api::{CrashRefundRequest, DecisionAction, DecisionResponse, DecisionRow, routes};
 
-use super::status::{amount, window};
+use super::status::{amount, dollars, window};
 use crate::args::RefundCrashArgs;
 use crate::client::AdminClient;
 use crate::failure::CliResult;
 use crate::out;
 use crate::out::utc;
 
-pub(super) async fn lost(
-    admin: &AdminClient,
-    edge: &Name,
-    request: &LostEdgeRequest,
-    as_json: bool,
-) -> CliResult {
-    let decided = admin.send(routes::DECLARE_EDGE_LOST.at(edge), request).await?;
-    print_decision(&decided, as_json)
-}
-
-pub(super) fn request(reason: &str, refund: bool, life: Option<u32>, id: Option<String>) -> LostEdgeRequest {
-    LostEdgeRequest { reason: reason.to_owned(), refund, life: life.map(Incarnation), id }
-}
-
 pub(crate) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
     let listed = admin.call(routes::LIST_CRASHES).await?;
-    if as_json {
-        return super::print_json(&listed);
-    }
-    let mut table = out::Table::new(&["when", "edge", "life", "receipts", "cost", "refunded"]);
-    for crash in &listed.crashes {
-        table.row(vec![
-            utc(crash.at.as_millis()),
-            crash.edge.to_string(),
-            crash.life.0.to_string(),
-            crash.receipts.to_string(),
-            amount(Unit::NanoUsd, crash.cost.0.into()),
-            crash.refunded.map(|at| utc(at.as_millis())).unwrap_or_default(),
-        ]);
-    }
-    if table.is_empty() {
-        out::line("no crashes have been charged");
-    } else {
-        table.print(0);
-    }
-    Ok(())
+    out::report(as_json, &listed, || {
+        out::Table::of(&listed.crashes)
+            .column("when", |crash| utc(crash.at))
+            .column("edge", |crash| &crash.edge)
+            .column("life", |crash| &crash.life.0)
+            .column("receipts", |crash| &crash.receipts)
+            .column("cost", |crash| dollars(crash.cost))
+            .column("refunded", |crash| crash.refunded.map(utc).unwrap_or_default())
+            .build()
+            .print_or("no crashes have been charged")
+    })
 }
 
 pub(crate) async fn refund(admin: &AdminClient, request: &RefundCrashArgs) -> CliResult {
@@ -60,43 +35,38 @@ pub(crate) async fn refund(admin: &AdminClient, request: &RefundCrashArgs) -> Cl
 
 pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
     let decisions = admin.call(routes::LIST_DECISIONS).await?;
-    if as_json {
-        return super::print_json(&decisions);
-    }
-    let mut table = out::Table::new(&["when", "by", "action", "budget", "window", "amount", "reason", "id"]);
-    for decided in &decisions.decisions {
-        let what = action_label(decided);
-        let start = [utc(decided.at.as_millis()), decided.by.clone(), what];
-        let end = [decided.reason.clone(), decided.id.clone()];
-        let nothing = ["nothing", "", ""].map(str::to_owned);
-        let rows: Vec<_> = decided.rows.iter().map(account_cells).collect();
-        let rows = if rows.is_empty() { vec![nothing] } else { rows };
-        for row in rows {
-            table.row([start.as_slice(), &row, &end].concat());
-        }
-    }
-    if table.is_empty() {
-        out::line("no decisions have been recorded");
-    } else {
-        table.print(0);
-    }
-    Ok(())
+    out::report(as_json, &decisions, || {
+        // A decision has a row for each account that it changed, or else one.
+        let rows = decisions.decisions.iter().flat_map(|decided| {
+            let accounts = decided.rows.iter().map(Some).chain(decided.rows.is_empty().then_some(None));
+            accounts.map(move |account| (decided, account))
+        });
+        out::Table::of(rows)
+            .column("when", |(decided, _)| utc(decided.at))
+            .column("by", |(decided, _)| &decided.by)
+            .column("action", |(decided, _)| action_label(decided))
+            .column("budget", |(_, row)| row.map_or_else(|| "nothing".to_owned(), account_name))
+            .column("window", |(_, row)| row.map(|row| window(row.window)).unwrap_or_default())
+            .column("amount", |(_, row)| row.map(|row| amount(row.unit, row.amount)).unwrap_or_default())
+            .column("reason", |(decided, _)| &decided.reason)
+            .column("id", |(decided, _)| &decided.id)
+            .build()
+            .print_or("no decisions have been recorded");
+    })
 }
 
 /// Prints a decision and the accounts that it changed.
 pub(crate) fn print_decision(decided: &DecisionResponse, as_json: bool) -> CliResult {
-    if as_json {
-        return super::print_json(decided);
-    }
-    out::line(format_args!("{} (decision {})", action_label(decided), decided.id));
-    if decided.rows.is_empty() {
-        out::line("no account changed");
-    }
-    for row in &decided.rows {
-        let [budget, window, amount] = account_cells(row);
-        out::line(format_args!("  {amount} of {budget}, {window}"));
-    }
-    Ok(())
+    out::report(as_json, decided, || {
+        out::line(format_args!("{} (decision {})", action_label(decided), decided.id));
+        if decided.rows.is_empty() {
+            out::line("no account changed");
+        }
+        for row in &decided.rows {
+            let amount = amount(row.unit, row.amount);
+            out::line(format_args!("  {amount} of {}, {}", account_name(row), window(row.window)));
+        }
+    })
 }
 
 fn action_label(decided: &DecisionResponse) -> String {
@@ -112,7 +82,7 @@ fn action_label(decided: &DecisionResponse) -> String {
     }
 }
 
-fn account_cells(row: &DecisionRow) -> [String; 3] {
+fn account_name(row: &DecisionRow) -> String {
     let user_suffix = row.user.as_ref().map(|user| format!(", user {user}")).unwrap_or_default();
-    [format!("{}{user_suffix}", row.budget), window(row.window), amount(row.unit, row.amount.0.into())]
+    format!("{}{user_suffix}", row.budget)
 }

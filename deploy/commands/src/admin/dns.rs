@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use wire::catalog::ObjectKind;
 use wire::catalog::dns::ManagedZone;
 
+use super::edit;
 use super::objects::write::{ObjectChange, commit};
 use super::objects::{all, cell};
 use super::requests::warn_of_gaps;
 use super::status::yes_no;
-use super::{edit, print_json, with_admin};
 use crate::args::dns::{DnsCommand, EnableArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
@@ -29,17 +29,13 @@ const ACME: &str = "acme";
 pub fn run(command: &DnsCommand) -> CliResult {
     match command {
         DnsCommand::Enable(options) => {
-            with_admin(&options.report.reach, |admin| async move { Box::pin(enable(&admin, options)).await })
+            options.report.run(async |admin| Box::pin(enable(admin, options)).await)
         }
-        DnsCommand::Status(report) => with_admin(&report.reach, |admin| async move {
+        DnsCommand::Status(report) => report.run(async |admin| {
             let response = admin.call(routes::GET_DNS).await?;
-            if report.json {
-                return print_json(&response);
-            }
-            print_status(&response);
-            Ok(())
+            out::report(report.json, &response, || print_status(&response))
         }),
-        DnsCommand::Disable { confirm: ask, report } => with_admin(&report.reach, |admin| async move {
+        DnsCommand::Disable { confirm: ask, report } => report.run(async |admin| {
             let request = EditRequest {
                 kind: ObjectKind::DnsZone.as_str().to_owned(),
                 names: vec![ManagedZone::NAME.to_owned()],
@@ -48,7 +44,7 @@ pub fn run(command: &DnsCommand) -> CliResult {
                 base: None,
                 dry_run: false,
             };
-            edit::print_change(&edit::confirmed_deletion(&admin, request, ask.yes).await?, report.json)?;
+            edit::print_change(&edit::confirmed_deletion(admin, request, ask.yes).await?, report.json)?;
             out::stderr_line("hint: remove the domain's NS and glue records from its parent zone");
             Ok(())
         }),
@@ -72,16 +68,14 @@ async fn enable(admin: &AdminClient, options: &EnableArgs) -> CliResult {
         return Err(CliError::local("the zone is saved, but no edge is a name server for it")
             .hint("the edges keep trying; `portolan dns status` shows the records once one is"));
     }
-    if options.report.json {
-        return print_json(&response);
-    }
-    out::line("Add these records to the parent zone, at your registrar or DNS host:");
-    print_records(&response);
-    out::line(format_args!(
-        "{} works once they are published and the certificate is issued; see `portolan dns status`",
-        response.url.unwrap_or_default()
-    ));
-    Ok(())
+    out::report(options.report.json, &response, || {
+        out::line("Add these records to the parent zone, at your registrar or DNS host:");
+        print_records(&response);
+        out::line(format_args!(
+            "{} works once they are published and the certificate is issued; see `portolan dns status`",
+            response.url.as_deref().unwrap_or_default()
+        ));
+    })
 }
 
 async fn changes(admin: &AdminClient, options: &EnableArgs) -> Result<Vec<ObjectChange>, CliError> {
@@ -133,22 +127,18 @@ fn print_status(response: &DnsResponse) {
         out::line("GeoDNS is off; turn it on with `portolan dns enable DOMAIN`");
         return;
     }
-    let mut table = Table::new(&["edge", "region", "addresses", "name server", "https", "in the answers"]);
-    for row in &response.edges {
-        let answered = match row.answered_by.len() {
+    Table::of(&response.edges)
+        .column("edge", |row| &row.edge)
+        .column("region", |row| &row.region)
+        .column("addresses", |row| row.addresses.join(", "))
+        .column("name server", |row| yes_no(row.name_server))
+        .column("https", |row| if response.domain.is_some() { yes_no(row.https) } else { "-".to_owned() })
+        .column("in the answers", |row| match row.answered_by.len() {
             count if count == 0 || count == servers => yes_no(count > 0),
             count => format!("at {count} of {servers} name servers"),
-        };
-        table.row(vec![
-            row.edge.to_string(),
-            row.region.to_string(),
-            row.addresses.join(", "),
-            yes_no(row.name_server),
-            if response.domain.is_some() { yes_no(row.https) } else { "-".to_owned() },
-            answered,
-        ]);
-    }
-    table.print(0);
+        })
+        .build()
+        .print(0);
     print_problems(response);
 }
 
@@ -159,8 +149,8 @@ fn print_certificate(response: &DnsResponse, domain: &str) {
         return;
     };
     let mut parts = vec![row.state.clone()];
-    parts.extend(row.expires.map(|at| format!("expires {}", utc(at.as_millis()))));
-    parts.extend(row.next_order.map(|at| format!("next order {}", utc(at.as_millis()))));
+    parts.extend(row.expires.map(|at| format!("expires {}", utc(at))));
+    parts.extend(row.next_order.map(|at| format!("next order {}", utc(at))));
     parts.extend(row.error.clone());
     out::line(format_args!("certificate: {}", parts.join("; ")));
     if row.error.is_none() && response.edges.iter().any(|edge| edge.https) {

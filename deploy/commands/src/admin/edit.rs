@@ -4,7 +4,6 @@ use base::Epoch;
 use central_api::{ApplyRequest, ChangeResponse, EditRequest, PlanResponse, routes};
 use central_core::plan::PlanAction;
 
-use super::{print_json, with_admin};
 use crate::args::{DeleteArgs, EditArgs, SetArgs};
 use crate::client::AdminClient;
 use crate::confirm::{confirm, will_ask};
@@ -16,8 +15,8 @@ const MAX_LISTED: usize = 50;
 
 pub fn delete(options: &DeleteArgs) -> CliResult {
     let request = request(&options.kind, options.names.clone(), Vec::new(), &options.edit);
-    with_admin(&options.edit.report.reach, |admin| async move {
-        print_edit(&confirmed_deletion(&admin, request, options.confirm.yes).await?, &options.edit)
+    options.edit.report.run(async |admin| {
+        print_edit(&confirmed_deletion(admin, request, options.confirm.yes).await?, &options.edit)
     })
 }
 
@@ -39,9 +38,10 @@ pub(crate) async fn confirmed_deletion(
 
 pub fn set(options: &SetArgs) -> CliResult {
     let request = request(&options.kind, vec![options.name.clone()], options.fields.clone(), &options.edit);
-    with_admin(&options.edit.report.reach, |admin| async move {
-        print_edit(&admin.send(routes::SET_FIELDS, &request).await?, &options.edit)
-    })
+    options
+        .edit
+        .report
+        .run(async |admin| print_edit(&admin.send(routes::SET_FIELDS, &request).await?, &options.edit))
 }
 
 pub fn request(kind: &str, names: Vec<String>, fields: Vec<String>, options: &EditArgs) -> EditRequest {
@@ -79,17 +79,15 @@ pub(crate) async fn confirm_prune(admin: &AdminClient, request: &mut ApplyReques
 }
 
 pub(crate) fn print_change(changed: &ChangeResponse, as_json: bool) -> CliResult {
-    if as_json {
-        return print_json(changed);
-    }
-    let text = changed.text.trim_end();
-    print_plan(text);
-    if changed.changed && !text.ends_with(ChangeResponse::NO_NEW_EPOCH) {
-        out::line(format_args!("epoch {} is now active", changed.epoch));
-    } else if text.is_empty() {
-        out::line(format_args!("nothing to change; epoch {} remains active", changed.epoch));
-    }
-    Ok(())
+    out::report(as_json, changed, || {
+        let text = changed.text.trim_end();
+        print_plan(text);
+        if changed.changed && !text.ends_with(ChangeResponse::NO_NEW_EPOCH) {
+            out::line(format_args!("epoch {} is now active", changed.epoch));
+        } else if text.is_empty() {
+            out::line(format_args!("nothing to change; epoch {} remains active", changed.epoch));
+        }
+    })
 }
 
 /// Prints a plan without its summary, which is about epochs. A new object's fields are mostly defaults, so only its

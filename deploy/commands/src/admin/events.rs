@@ -5,8 +5,8 @@ use std::time::Duration;
 use base::{Name, TenantName};
 use central_api::{CurrencyRequest, CurrencyResponse, routes};
 
+use super::print_json;
 use super::usage::QueryString;
-use super::{print_json, with_admin};
 use crate::args::events::{CurrencyCommand, ExportReceiptsArgs, WebhooksCommand};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -17,7 +17,7 @@ use crate::out::{self, Table, utc};
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn export_receipts(options: &ExportReceiptsArgs) -> CliResult {
-    with_admin(&options.report.reach, |admin| async move { export(&admin, options).await })
+    options.report.run(async |admin| export(admin, options).await)
 }
 
 /// The cursor is saved only after its page is written, so an interrupted export repeats receipts and skips none.
@@ -77,7 +77,7 @@ pub fn currency(command: &CurrencyCommand) -> CliResult {
     let (CurrencyCommand::Show(report)
     | CurrencyCommand::Set { report, .. }
     | CurrencyCommand::Clear(report)) = command;
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let response: CurrencyResponse = match command {
             CurrencyCommand::Show(_) => admin.call(routes::GET_CURRENCY).await?,
             CurrencyCommand::Set { code, per_usd, .. } => {
@@ -86,57 +86,54 @@ pub fn currency(command: &CurrencyCommand) -> CliResult {
             }
             CurrencyCommand::Clear(_) => admin.call(routes::CLEAR_CURRENCY).await?,
         };
-        if report.json {
-            return print_json(&response);
-        }
-        match response.currency {
+        out::report(report.json, &response, || match &response.currency {
             Some(shown) => out::line(format_args!(
                 "spend is shown in {}, at {} for a dollar, set at {}",
                 shown.code,
                 shown.per_usd,
-                utc(shown.set_at.as_millis())
+                utc(shown.set_at)
             )),
             None => out::line("spend is shown in dollars"),
-        }
-        Ok(())
+        })
     })
 }
 
 pub fn webhooks(command: &WebhooksCommand) -> CliResult {
     match command {
-        WebhooksCommand::List(report) => {
-            with_admin(&report.reach, |admin| async move { list(&admin, report.json).await })
-        }
-        WebhooksCommand::Test { name, report } => with_admin(&report.reach, |admin| async move {
-            send_test(&admin.with_timeout(TEST_TIMEOUT), name, report.json).await
+        WebhooksCommand::List(report) => report.run(async |admin| list(admin, report.json).await),
+        WebhooksCommand::Test { name, report } => report.run(async |admin| {
+            admin.set_timeout(TEST_TIMEOUT);
+            send_test(admin, name, report.json).await
         }),
     }
 }
 
 async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
     let response = admin.call(routes::LIST_WEBHOOKS).await?;
-    if as_json {
-        return print_json(&response);
-    }
-    if response.webhooks.is_empty() {
-        out::line("no webhooks; add one under `integrations` in a file, and run `portolan config apply`");
-        return Ok(());
-    }
-    let mut table = Table::new(&["webhook", "pending", "lost", "last failure"]);
-    for row in response.webhooks {
-        let pending = row.pending.map_or_else(|| "not started".to_owned(), |count| count.to_string());
-        table.row(vec![row.name.to_string(), pending, row.lost.to_string(), row.failure.unwrap_or_default()]);
-    }
-    table.print(0);
-    let mut events = Table::new(&["time", "id", "event"]);
-    for event in response.events {
-        events.row(vec![utc(event.at.as_millis()), event.id, event.text]);
-    }
-    if !events.is_empty() {
-        out::line("");
-        events.print(0);
-    }
-    Ok(())
+    out::report(as_json, &response, || {
+        if response.webhooks.is_empty() {
+            out::line("no webhooks; add one under `integrations` in a file, and run `portolan config apply`");
+            return;
+        }
+        Table::of(&response.webhooks)
+            .column("webhook", |row| &row.name)
+            .column("pending", |row| {
+                row.pending.map_or_else(|| "not started".to_owned(), |count| count.to_string())
+            })
+            .column("lost", |row| &row.lost)
+            .column("last failure", |row| row.failure.as_deref().unwrap_or_default())
+            .build()
+            .print(0);
+        let events = Table::of(&response.events)
+            .column("time", |event| utc(event.at))
+            .column("id", |event| &event.id)
+            .column("event", |event| &event.text)
+            .build();
+        if !events.is_empty() {
+            out::line("");
+            events.print(0);
+        }
+    })
 }
 
 async fn send_test(admin: &AdminClient, name: &Name, as_json: bool) -> CliResult {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Name, RequestId, Unit};
+use base::{Name, RequestId};
 use central_api::{
     ContentLogResponse, FailureResponse, ReceiptRow, RefusalResponse, RequestResponse, routes,
 };
@@ -12,7 +12,7 @@ use telemetry::failures::{FailureAttempt, FailureRecord};
 use usage_store::Dimension;
 use wire::ledger::Outcome;
 
-use super::status::amount;
+use super::status::dollars;
 use super::{content, refusal, requests};
 use crate::args::Explain;
 use crate::client::AdminClient;
@@ -43,13 +43,13 @@ struct Explanation {
 }
 
 pub fn run(arguments: &Explain) -> CliResult {
-    super::with_admin(&arguments.report.reach, |admin| async move {
-        let mut explanation = Box::pin(Explanation::gather(&admin, arguments.request)).await?;
+    arguments.report.run(async |admin| {
+        let mut explanation = Box::pin(Explanation::gather(admin, arguments.request)).await?;
         if explanation.is_empty() {
             return Err(explanation.not_found());
         }
         // The rest is worth printing also if the content cannot be read.
-        let read = if arguments.content { explanation.add_content(&admin).await } else { Ok(()) };
+        let read = if arguments.content { explanation.add_content(admin).await } else { Ok(()) };
         if arguments.report.json {
             super::print_json(&explanation)?;
         } else {
@@ -182,10 +182,8 @@ fn summary(failure: &FailureRecord) -> Vec<String> {
         (Some(tenant), Some(app), Some(key)) => format!(" from {tenant}/{app}, key {key},"),
         _anonymous => String::new(),
     };
-    let mut lines = vec![format!(
-        "{}: at {edge} ({region}), a request{asked}{caller} {ended}",
-        utc(failure.at.as_millis())
-    )];
+    let mut lines =
+        vec![format!("{}: at {edge} ({region}), a request{asked}{caller} {ended}", utc(failure.at))];
     let status = (*status != 0).then(|| format!("HTTP {status}"));
     let error: Vec<_> =
         [&status, &failure.code, &failure.message].into_iter().flatten().map(String::as_str).collect();
@@ -211,37 +209,26 @@ fn receipt_summary(receipt: &ReceiptRow) -> Option<String> {
     ]
     .map(|dimension| value(receipt, dimension));
     let ended = if outcome == "complete" { "succeeded".to_owned() } else { format!("ended as {outcome}") };
-    let at = utc(receipt.at.as_millis());
+    let at = utc(receipt.at);
     let edge = &receipt.edge;
     (kind != "overhead")
         .then(|| format!("{at}: at {edge} ({region}), a request from {tenant}/{app}, key {key}, {ended}"))
 }
 
 pub(crate) fn attempts_table(attempts: &[FailureAttempt]) -> out::Table {
-    let mut table = out::Table::new(&[
-        "attempt",
-        "node",
-        "upstream",
-        "status",
-        "error",
-        "time",
-        "upstream's id",
-        "message",
-    ]);
-    for (number, attempt) in (1_u32..).zip(attempts) {
-        let key = attempt.provider_key.as_ref().map(|key| format!(" (key {key})")).unwrap_or_default();
-        table.row(vec![
-            number.to_string(),
-            attempt.node.clone(),
-            format!("{}{key}", attempt.upstream),
-            attempt.status.map(|status| status.to_string()).unwrap_or_default(),
-            attempt.code.clone().unwrap_or_default(),
-            format!("{} ms", attempt.total_us / 1_000),
-            attempt.request_id.clone().unwrap_or_default(),
-            attempt.message.clone().unwrap_or_default(),
-        ]);
-    }
-    table
+    out::Table::of((1_u32..).zip(attempts))
+        .column("attempt", |(number, _)| number)
+        .column("node", |(_, attempt)| &attempt.node)
+        .column("upstream", |(_, attempt)| {
+            let key = attempt.provider_key.as_ref().map(|key| format!(" (key {key})")).unwrap_or_default();
+            format!("{}{key}", attempt.upstream)
+        })
+        .column("status", |(_, attempt)| attempt.status.map(|status| status.to_string()).unwrap_or_default())
+        .column("error", |(_, attempt)| attempt.code.clone().unwrap_or_default())
+        .column("time", |(_, attempt)| format!("{} ms", attempt.total_us / 1_000))
+        .column("upstream's id", |(_, attempt)| attempt.request_id.clone().unwrap_or_default())
+        .column("message", |(_, attempt)| attempt.message.clone().unwrap_or_default())
+        .build()
 }
 
 fn receipts_table(receipts: &[ReceiptRow]) -> out::Table {
@@ -251,11 +238,9 @@ fn receipts_table(receipts: &[ReceiptRow]) -> out::Table {
         let values =
             [Dimension::Kind, Dimension::Model, Dimension::Provider, Dimension::Outcome, Dimension::Code];
         let estimated = if receipt.estimated { " (estimated)" } else { "" };
-        let saved = receipt
-            .saved
-            .map(|saved| format!(" (cache hit, saved {})", amount(Unit::NanoUsd, saved.0.into())))
-            .unwrap_or_default();
-        let cost = format!("{}{estimated}{saved}", amount(Unit::NanoUsd, receipt.cost.0.into()));
+        let saved =
+            receipt.saved.map(|saved| format!(" (cache hit, saved {})", dollars(saved))).unwrap_or_default();
+        let cost = format!("{}{estimated}{saved}", dollars(receipt.cost));
         let sums = [receipt.input.0.to_string(), receipt.output.0.to_string(), cost];
         table.row(values.into_iter().map(|dimension| value(receipt, dimension)).chain(sums).collect());
     }

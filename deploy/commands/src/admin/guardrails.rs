@@ -5,7 +5,6 @@ use serde_json::Value;
 
 use super::objects::cell;
 use super::requests::warn_of_gaps;
-use super::{print_json, with_admin};
 use crate::args::ReportArgs;
 use crate::args::guardrails::TestArgs;
 use crate::client::AdminClient;
@@ -15,14 +14,10 @@ use crate::out::{self, Table};
 
 pub fn run_test(TestArgs { name, text, report }: &TestArgs) -> CliResult {
     let text = if text == "-" { files::read_stdin()? } else { text.clone() };
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let result =
-            test(&admin, &GuardrailTestRequest { name: Some(name.clone()), guardrail: None, text }).await?;
-        if report.json {
-            return print_json(&result);
-        }
-        out::line(describe_test(&result));
-        Ok(())
+            test(admin, &GuardrailTestRequest { name: Some(name.clone()), guardrail: None, text }).await?;
+        out::report(report.json, &result, || out::line(describe_test(&result)))
     })
 }
 
@@ -38,32 +33,24 @@ pub(crate) fn describe_test(response: &Value) -> String {
 }
 
 pub fn results(report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let response = admin.call(routes::GET_GUARDRAIL_RESULTS).await?;
         warn_of_gaps(&response.unresponsive, &[]);
-        if report.json {
-            return print_json(&response);
-        }
-        let heading =
-            ["guardrail", "stage", "passed", "observed", "masked", "blocked", "errors", "unread", "matches"];
-        let mut table = Table::new(&heading).text_columns(2);
-        for row in response.results {
-            let counts = [row.passed, row.observed, row.masked, row.blocked, row.errors, row.unread]
-                .map(|count| count.to_string());
-            let matches: Vec<_> = row.rules.iter().map(|(rule, count)| format!("{rule}={count}")).collect();
-            table.row(
-                [row.guardrail.to_string(), row.stage]
-                    .into_iter()
-                    .chain(counts)
-                    .chain([matches.join(", ")])
-                    .collect(),
-            );
-        }
-        if table.is_empty() {
-            out::line("no guardrails are configured");
-        } else {
-            table.print(0);
-        }
-        Ok(())
+        out::report(report.json, &response, || {
+            Table::of(&response.results)
+                .column("guardrail", |row| &row.guardrail)
+                .column("stage", |row| &row.stage)
+                .column("passed", |row| row.passed)
+                .column("observed", |row| row.observed)
+                .column("masked", |row| row.masked)
+                .column("blocked", |row| row.blocked)
+                .column("errors", |row| row.errors)
+                .column("unread", |row| row.unread)
+                .column("matches", |row| {
+                    Vec::from_iter(row.rules.iter().map(|(rule, count)| format!("{rule}={count}"))).join(", ")
+                })
+                .build()
+                .print_or("no guardrails are configured");
+        })
     })
 }

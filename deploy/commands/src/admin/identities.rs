@@ -6,7 +6,7 @@ use base::{Name, RegionName, Role, WallMs};
 use central_api::{CreatedToken, IssuerRequest, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow, routes};
 use mesh::join::JoinToken;
 
-use super::{print_json, with_admin};
+use super::print_json;
 use crate::args::identities::{CreateTokenArgs, DelegateArgs, NodesCommand, TokensCommand};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
@@ -60,10 +60,10 @@ pub async fn delegate(admin: &AdminClient, dir: &Path, validity_s: Option<u64>) 
 }
 
 pub(crate) fn run_delegate(options: &DelegateArgs) -> CliResult {
-    with_admin(&options.report.reach, |admin| async move {
+    options.report.run(async |admin| {
         let changed = match options.withdraw {
             true => admin.call(routes::WITHDRAW_CA).await?.changed,
-            false => delegate(&admin, &options.dir, options.validity).await?,
+            false => delegate(admin, &options.dir, options.validity).await?,
         };
         if options.report.json {
             return print_json(&serde_json::json!({ "changed": changed, "signs": !options.withdraw }));
@@ -82,12 +82,12 @@ pub(crate) fn run_delegate(options: &DelegateArgs) -> CliResult {
 pub fn tokens(command: &TokensCommand) -> CliResult {
     match command {
         TokensCommand::Create(options) => {
-            with_admin(&options.report.reach, |admin| async move { create_token(&admin, options).await })
+            options.report.run(async |admin| create_token(admin, options).await)
         }
-        TokensCommand::List(report) => with_admin(&report.reach, |admin| async move {
-            show_tokens(&admin.call(routes::LIST_JOIN_TOKENS).await?, report.json)
-        }),
-        TokensCommand::Revoke { id, report } => with_admin(&report.reach, |admin| async move {
+        TokensCommand::List(report) => {
+            report.run(async |admin| show_tokens(&admin.call(routes::LIST_JOIN_TOKENS).await?, report.json))
+        }
+        TokensCommand::Revoke { id, report } => report.run(async |admin| {
             let row = admin.call(routes::REVOKE_JOIN_TOKEN.at(&token_id(id)?)).await?;
             if report.json { print_json(&row) } else { show_tokens(&[row], false) }
         }),
@@ -120,44 +120,39 @@ async fn create_token(admin: &AdminClient, options: &CreateTokenArgs) -> CliResu
         machine: false,
     };
     let created = admin.send(routes::CREATE_JOIN_TOKEN, &request).await?;
-    if options.report.json {
-        return print_json(&created);
-    }
-    out::line(&created.token);
-    out::stderr_line(format_args!(
-        "Token {} expires at {}. It is not shown again.",
-        created.id,
-        utc(created.expires.as_millis())
-    ));
-    Ok(())
+    out::report(options.report.json, &created, || {
+        out::line(&created.token);
+        out::stderr_line(format_args!(
+            "Token {} expires at {}. It is not shown again.",
+            created.id,
+            utc(created.expires)
+        ));
+    })
 }
 
 fn show_tokens(tokens: &[TokenRow], as_json: bool) -> CliResult {
-    if as_json {
-        return print_json(&tokens);
-    }
-    let mut table = Table::new(&["id", "state", "role", "region", "name", "used", "expires", "by"]);
-    for token in tokens {
-        table.row(vec![
-            token.id.clone(),
-            token.state.clone(),
-            format!("{}{}", token.role, if token.machine { " machine" } else { "" }),
-            token.region.to_string(),
-            token.name.as_ref().map_or_else(|| "any".to_owned(), Name::to_string),
-            token.uses.map_or_else(|| token.used.to_string(), |uses| format!("{} of {uses}", token.used)),
-            utc(token.expires.as_millis()),
-            token.by.clone(),
-        ]);
-    }
-    out::raw(&table.text(0));
-    Ok(())
+    out::report(as_json, &tokens, || {
+        Table::of(tokens)
+            .column("id", |token| &token.id)
+            .column("state", |token| &token.state)
+            .column("role", |token| format!("{}{}", token.role, if token.machine { " machine" } else { "" }))
+            .column("region", |token| &token.region)
+            .column("name", |token| token.name.as_ref().map_or_else(|| "any".to_owned(), Name::to_string))
+            .column("used", |token| {
+                token.uses.map_or_else(|| token.used.to_string(), |uses| format!("{} of {uses}", token.used))
+            })
+            .column("expires", |token| utc(token.expires))
+            .column("by", |token| &token.by)
+            .build()
+            .print(0)
+    })
 }
 
 pub fn nodes(command: &NodesCommand) -> CliResult {
     match command {
-        NodesCommand::List(report) => with_admin(&report.reach, |admin| async move {
-            show_nodes(&admin.call(routes::LIST_NODES).await?, report.json)
-        }),
+        NodesCommand::List(report) => {
+            report.run(async |admin| show_nodes(&admin.call(routes::LIST_NODES).await?, report.json))
+        }
         NodesCommand::Revoke { name, role, yes, report } => {
             confirm(
                 &format!(
@@ -165,7 +160,7 @@ pub fn nodes(command: &NodesCommand) -> CliResult {
                 ),
                 *yes,
             )?;
-            with_admin(&report.reach, |admin| async move {
+            report.run(async |admin| {
                 let row =
                     admin.send(routes::REVOKE_NODE.at(name), &RevokeNodeRequest { role: *role }).await?;
                 if !row.ended.is_empty() {
@@ -187,7 +182,7 @@ pub fn nodes(command: &NodesCommand) -> CliResult {
                 ),
                 *yes,
             )?;
-            with_admin(&report.reach, |admin| async move {
+            report.run(async |admin| {
                 let row = admin.call(routes::REMOVE_NODE.at(name)).await?;
                 if report.json { print_json(&row) } else { show_nodes(&[row], false) }
             })
@@ -196,19 +191,14 @@ pub fn nodes(command: &NodesCommand) -> CliResult {
 }
 
 fn show_nodes(nodes: &[NodeRow], as_json: bool) -> CliResult {
-    if as_json {
-        return print_json(&nodes);
-    }
-    let mut table = Table::new(&["node", "role", "region", "state", "token"]);
-    for node in nodes {
-        table.row(vec![
-            node.name.to_string(),
-            node.role.to_string(),
-            node.region.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string),
-            node.state.clone(),
-            node.token.clone().unwrap_or_else(|| "-".to_owned()),
-        ]);
-    }
-    out::raw(&table.text(0));
-    Ok(())
+    out::report(as_json, &nodes, || {
+        Table::of(nodes)
+            .column("node", |node| &node.name)
+            .column("role", |node| &node.role)
+            .column("region", |node| node.region.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string))
+            .column("state", |node| &node.state)
+            .column("token", |node| node.token.clone().unwrap_or_else(|| "-".to_owned()))
+            .build()
+            .print(0)
+    })
 }

@@ -9,9 +9,9 @@ use runtime::Host;
 use serde_json::Value;
 use wire::catalog::ObjectKind;
 
+use super::catalog;
 use super::objects::{self, await_edges, resolve_name};
 use super::usage::QueryString;
-use super::{catalog, print_json, with_admin};
 use crate::args::keys::{CreateKeyArgs, Keys, ListKeysArgs, NamedKeyArgs, RotateKeyArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
@@ -26,8 +26,8 @@ const PAGE_LIMIT: &str = "1000";
 
 pub fn run(command: &Keys) -> CliResult {
     match command {
-        Keys::Create(options) => with_admin(&options.report.reach, |admin| async move {
-            let request = create_request(options, owned_request(&admin, options).await?);
+        Keys::Create(options) => options.report.run(async |admin| {
+            let request = create_request(options, owned_request(admin, options).await?);
             print_issued(
                 &admin.send(routes::MINT_KEY, &request).await?,
                 options.issue.id.is_some(),
@@ -36,17 +36,13 @@ pub fn run(command: &Keys) -> CliResult {
         }),
         Keys::Pause(options) => set_paused(options, true),
         Keys::Resume(options) => set_paused(options, false),
-        Keys::List(options) => {
-            with_admin(&options.report.reach, |admin| async move { list(&admin, options).await })
-        }
-        Keys::Rotate(options) => {
-            with_admin(&options.report.reach, |admin| async move { rotate(&admin, options).await })
-        }
-        Keys::Revoke { name, confirm: ask, report } => with_admin(&report.reach, |admin| async move {
+        Keys::List(options) => options.report.run(async |admin| list(admin, options).await),
+        Keys::Rotate(options) => options.report.run(async |admin| rotate(admin, options).await),
+        Keys::Revoke { name, confirm: ask, report } => report.run(async |admin| {
             let name: Name =
-                resolve_name(&admin, ObjectKind::Key, name).await?.parse().map_err(CliError::local)?;
+                resolve_name(admin, ObjectKind::Key, name).await?.parse().map_err(CliError::local)?;
             confirm(&format!("Permanently revoke key {name} in the mesh at {}?", admin.address()), ask.yes)?;
-            catalog::revoke(&admin, &name, report.json).await
+            catalog::revoke(admin, &name, report.json).await
         }),
     }
 }
@@ -99,8 +95,8 @@ fn implied(candidates: &[Value], usual: &[&str]) -> Option<String> {
 }
 
 fn set_paused(NamedKeyArgs { name, report }: &NamedKeyArgs, is_paused: bool) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
-        let name = resolve_name(&admin, ObjectKind::Key, name).await?;
+    report.run(async |admin| {
+        let name = resolve_name(admin, ObjectKind::Key, name).await?;
         let request = EditRequest {
             kind: "key".to_owned(),
             names: vec![name.clone()],
@@ -108,17 +104,15 @@ fn set_paused(NamedKeyArgs { name, report }: &NamedKeyArgs, is_paused: bool) -> 
             ..EditRequest::default()
         };
         let done = admin.send(routes::SET_FIELDS, &request).await?;
-        await_edges(&admin).await;
-        if report.json {
-            return print_json(&done);
-        }
-        out::line(match (is_paused, done.changed) {
-            (true, _) => format!("key {name} is paused until `portolan keys resume {name}`"),
-            (false, true) => format!("key {name} is no longer paused"),
-            (false, false) => format!("key {name} was not paused"),
-        });
-        done.text.lines().filter(|line| line.starts_with('!')).for_each(out::stderr_line);
-        Ok(())
+        await_edges(admin).await;
+        out::report(report.json, &done, || {
+            out::line(match (is_paused, done.changed) {
+                (true, _) => format!("key {name} is paused until `portolan keys resume {name}`"),
+                (false, true) => format!("key {name} is no longer paused"),
+                (false, false) => format!("key {name} was not paused"),
+            });
+            done.text.lines().filter(|line| line.starts_with('!')).for_each(out::stderr_line);
+        })
     })
 }
 
@@ -184,25 +178,25 @@ pub(crate) fn print_issued(issued: &IssuedKey, has_chosen_id: bool, as_json: boo
         let hint = format!("get another with `portolan keys rotate {name}`");
         return Err(CliError::new(ExitReason::Refused, message).hint(hint));
     }
-    if as_json {
-        return print_json(issued);
-    }
-    let Some(secret) = &issued.secret else {
-        out::stderr_line(format_args!("An earlier command with this ID issued the secret of key {name}."));
-        return Ok(());
-    };
-    out::line(secret);
-    out::stderr_line(format_args!(
-        "The secret of key {name} (tenant {}) is not shown again.",
-        issued.key.tenant
-    ));
-    if let Some(until) = issued.key.previous_secret_until {
-        out::stderr_line(format_args!("The old secret is valid until {}.", utc(until.as_millis())));
-    }
-    if let Some(expires) = issued.key.expires {
-        out::stderr_line(format_args!("The key expires at {}.", utc(expires.as_millis())));
-    }
-    Ok(())
+    out::report(as_json, issued, || {
+        let Some(secret) = &issued.secret else {
+            out::stderr_line(format_args!(
+                "An earlier command with this ID issued the secret of key {name}."
+            ));
+            return;
+        };
+        out::line(secret);
+        out::stderr_line(format_args!(
+            "The secret of key {name} (tenant {}) is not shown again.",
+            issued.key.tenant
+        ));
+        if let Some(until) = issued.key.previous_secret_until {
+            out::stderr_line(format_args!("The old secret is valid until {}.", utc(until)));
+        }
+        if let Some(expires) = issued.key.expires {
+            out::stderr_line(format_args!("The key expires at {}.", utc(expires)));
+        }
+    })
 }
 
 async fn list(admin: &AdminClient, options: &ListKeysArgs) -> CliResult {
@@ -232,49 +226,36 @@ async fn list(admin: &AdminClient, options: &ListKeysArgs) -> CliResult {
             break;
         }
     }
-    if options.report.json {
-        return print_json(&keys);
-    }
-    if keys.is_empty() {
-        out::line("no keys match; create one with `portolan keys create NAME`");
-    } else {
-        table(&keys).print(0);
-    }
-    Ok(())
+    out::report(options.report.json, &keys, || {
+        if keys.is_empty() {
+            out::line("no keys match; create one with `portolan keys create NAME`");
+        } else {
+            table(&keys).print(0);
+        }
+    })
 }
 
 pub fn time(at: Option<WallMs>) -> String {
-    at.map_or_else(|| "-".to_owned(), |at| utc(at.as_millis()))
+    at.map_or_else(|| "-".to_owned(), utc)
 }
 
 pub fn table(keys: &[ApiKeyRow]) -> Table {
-    let mut table = Table::new(&[
-        "name",
-        "tenant",
-        "app",
-        "owner",
-        "state",
-        "secret",
-        "expires",
-        "last used",
-        "labels",
-        "display name",
-    ]);
-    for key in keys {
-        let labels: Vec<_> = key.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let overlap = if key.previous_secret_until.is_some() { ", in overlap" } else { "" };
-        table.row(vec![
-            key.name.to_string(),
-            key.tenant.to_string(),
-            key.app.to_string(),
-            key.owner.as_str().to_owned(),
-            format!("{}{overlap}", key.state.as_str()),
-            key.hint.as_ref().map_or_else(|| "-".to_owned(), |hint| format!("...{hint}")),
-            time(key.expires),
-            time(key.last_used),
-            labels.join(", "),
-            key.display_name.clone().unwrap_or_default(),
-        ]);
-    }
-    table
+    Table::of(keys)
+        .column("name", |key| &key.name)
+        .column("tenant", |key| &key.tenant)
+        .column("app", |key| &key.app)
+        .column("owner", |key| key.owner.as_str())
+        .column("state", |key| {
+            let overlap = if key.previous_secret_until.is_some() { ", in overlap" } else { "" };
+            format!("{}{overlap}", key.state.as_str())
+        })
+        .column("secret", |key| key.hint.as_ref().map_or_else(|| "-".to_owned(), |hint| format!("...{hint}")))
+        .column("expires", |key| time(key.expires))
+        .column("last used", |key| time(key.last_used))
+        .column("labels", |key| {
+            let labels: Vec<_> = key.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            labels.join(", ")
+        })
+        .column("display name", |key| key.display_name.clone().unwrap_or_default())
+        .build()
 }

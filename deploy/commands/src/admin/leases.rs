@@ -1,58 +1,64 @@
 //! `portolan budgets leases`: the credit that each edge holds from each budget.
 
-use base::Amount;
-use central_api::{LeaseRow, routes};
+use base::{Amount, Incarnation};
+use central_api::{LeaseRow, LostEdgeRequest, routes};
 
+use super::decisions::print_decision;
 use super::status::{amount, window};
 use crate::args;
 use crate::client::AdminClient;
+use crate::confirm::confirm;
 use crate::failure::CliResult;
 use crate::out;
 
-pub(super) async fn leases(admin: &AdminClient, options: &args::Leases) -> CliResult {
+pub fn run(options: &args::Leases) -> CliResult {
+    let Some(args::LeasesCommand::Lost { edge, refund, life, reason, id, confirm: ask, report }) =
+        &options.command
+    else {
+        return options.report.run(async |admin| list(admin, options).await);
+    };
+    report.run(async |admin| {
+        let effect = if *refund { "release its credit" } else { "count its credit as spent" };
+        confirm(
+            &format!("Declare {edge} permanently lost in the mesh at {}, and {effect}?", admin.address()),
+            ask.yes,
+        )?;
+        let lost = LostEdgeRequest {
+            reason: reason.clone(),
+            refund: *refund,
+            life: life.map(Incarnation),
+            id: id.clone(),
+        };
+        print_decision(&admin.send(routes::DECLARE_EDGE_LOST.at(edge), &lost).await?, report.json)
+    })
+}
+
+async fn list(admin: &AdminClient, options: &args::Leases) -> CliResult {
     let mut leases = admin.call(routes::LIST_LEASES).await?;
     leases.rows.retain(|row| {
         options.budget.as_ref().is_none_or(|name| row.budget.as_str() == name)
             && options.edge.as_ref().is_none_or(|name| row.edge.as_str() == name)
             && (options.all || row.unspent > Amount::ZERO || row.waiting > Amount::ZERO)
     });
-    if options.report.json {
-        return super::print_json(&leases);
-    }
-    let heading = [
-        "budget", "window", "edge", "life", "granted", "spent", "returned", "unspent", "demand", "waiting",
-        "",
-    ];
-    let mut table = out::Table::new(&heading);
-    for row in &leases.rows {
-        table.row(cells(row));
-    }
-    if table.is_empty() {
-        out::line("no edge holds credit, and none is waiting for credit");
-    } else {
-        table.print(0);
-    }
-    Ok(())
-}
-
-fn cells(row: &LeaseRow) -> Vec<String> {
-    let of = |value: Amount| amount(row.unit, value.0.into());
-    vec![
-        match &row.user {
-            Some(user) => format!("{} (user {user})", row.budget),
-            None => row.budget.to_string(),
-        },
-        window(row.window),
-        row.edge.to_string(),
-        row.incarnation.to_string(),
-        of(row.granted),
-        of(row.spent),
-        of(row.returned),
-        of(row.unspent),
-        of(row.want),
-        of(row.waiting),
-        lease_state(row).to_owned(),
-    ]
+    out::report(options.report.json, &leases, || {
+        out::Table::of(&leases.rows)
+            .column("budget", |row| match &row.user {
+                Some(user) => format!("{} (user {user})", row.budget),
+                None => row.budget.to_string(),
+            })
+            .column("window", |row| window(row.window))
+            .column("edge", |row| &row.edge)
+            .column("life", |row| &row.incarnation)
+            .column("granted", |row| amount(row.unit, row.granted))
+            .column("spent", |row| amount(row.unit, row.spent))
+            .column("returned", |row| amount(row.unit, row.returned))
+            .column("unspent", |row| amount(row.unit, row.unspent))
+            .column("demand", |row| amount(row.unit, row.want))
+            .column("waiting", |row| amount(row.unit, row.waiting))
+            .column("", |row| lease_state(row))
+            .build()
+            .print_or("no edge holds credit, and none is waiting for credit")
+    })
 }
 
 const fn lease_state(row: &LeaseRow) -> &'static str {

@@ -1,16 +1,39 @@
 //! `portolan budgets ledger check`: verifies, for each budget and window, that all credit granted and not returned is accounted
 //! for.
 
-use base::{Amount, Unit};
+use base::Unit;
 use central_api::{LedgerResponse, LedgerRow, routes};
 use serde_json::{Value, json};
 
-use super::status::{amount, window};
+use super::decisions;
+use super::status::{amount, wide_amount, window};
+use crate::args::LedgerCommand;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
-pub(super) async fn check(admin: &AdminClient, as_json: bool) -> CliResult {
+pub fn run(command: &LedgerCommand) -> CliResult {
+    match command {
+        LedgerCommand::Check(report) => report.run(async |admin| check(admin, report.json).await),
+        LedgerCommand::AcceptTime(report) => report.run(async |admin| {
+            let clocks = admin.call(routes::ACCEPT_TIME).await?;
+            out::report(report.json, &clocks, || {
+                out::line("budget windows and retention follow the present time")
+            })
+        }),
+        LedgerCommand::Crashes(report) => {
+            report.run(async |admin| decisions::crashes(admin, report.json).await)
+        }
+        LedgerCommand::Refund(options) => {
+            options.report.run(async |admin| decisions::refund(admin, options).await)
+        }
+        LedgerCommand::Decisions(report) => {
+            report.run(async |admin| decisions::list(admin, report.json).await)
+        }
+    }
+}
+
+async fn check(admin: &AdminClient, as_json: bool) -> CliResult {
     let ledger = admin.call(routes::GET_LEDGER).await?;
     if as_json {
         let rows: Vec<_> = ledger.rows.iter().map(row).collect();
@@ -26,64 +49,30 @@ pub(super) async fn check(admin: &AdminClient, as_json: bool) -> CliResult {
         .hint("save the logs of every central node and report this as a bug"))
 }
 
-/// `portolan budgets ledger accept-time`.
-pub(crate) async fn accept_time(admin: &AdminClient, as_json: bool) -> CliResult {
-    let clocks = admin.call(routes::ACCEPT_TIME).await?;
-    if as_json {
-        return super::print_json(&clocks);
-    }
-    out::line("budget windows and retention follow the present time");
-    Ok(())
-}
-
 fn show(ledger: &LedgerResponse) {
-    let heading = [
-        "budget",
-        "window",
-        "limit",
-        "granted",
-        "returned",
-        "receipts",
-        "crash",
-        "settling",
-        "at edges",
-        "reserved",
-        "written off",
-        "overrun",
-        "corrected",
-        "grantable",
-        "",
-    ];
-    let mut table = out::Table::new(&heading);
-    for row in &ledger.rows {
-        let of = |value: Amount| amount(row.unit, value.0.into());
-        table.row(vec![
-            row.budget.to_string(),
-            window(row.window),
-            of(row.limit),
-            amount(row.unit, row.granted),
-            amount(row.unit, row.returned),
-            of(row.receipts),
-            of(row.crash),
-            of(row.settling),
-            of(row.outstanding),
-            of(row.orphaned),
-            of(row.written_off),
-            of(row.overrun),
-            signed(row.unit, row.corrected),
-            of(row.left),
-            if row.balanced { "balances" } else { "DOES NOT BALANCE" }.to_owned(),
-        ]);
-    }
-    if table.is_empty() {
-        return out::line("no credit has been granted from any budget yet");
-    }
-    table.print(0);
+    out::Table::of(&ledger.rows)
+        .column("budget", |row| &row.budget)
+        .column("window", |row| window(row.window))
+        .column("limit", |row| amount(row.unit, row.limit))
+        .column("granted", |row| wide_amount(row.unit, row.granted))
+        .column("returned", |row| wide_amount(row.unit, row.returned))
+        .column("receipts", |row| amount(row.unit, row.receipts))
+        .column("crash", |row| amount(row.unit, row.crash))
+        .column("settling", |row| amount(row.unit, row.settling))
+        .column("at edges", |row| amount(row.unit, row.outstanding))
+        .column("reserved", |row| amount(row.unit, row.orphaned))
+        .column("written off", |row| amount(row.unit, row.written_off))
+        .column("overrun", |row| amount(row.unit, row.overrun))
+        .column("corrected", |row| signed(row.unit, row.corrected))
+        .column("grantable", |row| amount(row.unit, row.left))
+        .column("", |row| if row.balanced { "balances" } else { "DOES NOT BALANCE" })
+        .build()
+        .print_or("no credit has been granted from any budget yet");
 }
 
 fn signed(unit: Unit, value: i128) -> String {
     let sign = if value < 0 { "-" } else { "" };
-    format!("{sign}{}", amount(unit, value.unsigned_abs()))
+    format!("{sign}{}", wide_amount(unit, value.unsigned_abs()))
 }
 
 fn row(row: &LedgerRow) -> Value {

@@ -2,13 +2,12 @@
 
 use central_api::{LimitDefault, LimitsRequest, routes};
 
-use super::with_admin;
 use crate::args::ReportArgs;
 use crate::failure::CliResult;
 use crate::out;
 
 pub fn run(default: Option<&str>, report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         if let Some(default) = default {
             let default = if default == "shared" { LimitDefault::Shared } else { LimitDefault::Edge };
             let changed: central_api::ChangeResponse =
@@ -20,16 +19,14 @@ pub fn run(default: Option<&str>, report: &ReportArgs) -> CliResult {
             return Ok(());
         }
         let limits = admin.call(routes::GET_LIMIT_DEFAULT).await?;
-        if report.json {
-            return super::print_json(&limits);
-        }
-        out::line(match limits.default {
-            LimitDefault::Shared => {
-                "default: shared (per region; replicas and provider keys across the mesh)"
-            }
-            LimitDefault::Edge => "default: edge (each node counts alone)",
-        });
-        out::line(format!("objects whose limits have no scope: {}", limits.unscoped));
-        Ok(())
+        out::report(report.json, &limits, || {
+            out::line(match limits.default {
+                LimitDefault::Shared => {
+                    "default: shared (per region; replicas and provider keys across the mesh)"
+                }
+                LimitDefault::Edge => "default: edge (each node counts alone)",
+            });
+            out::line(format!("objects whose limits have no scope: {}", limits.unscoped));
+        })
     })
 }

@@ -6,7 +6,7 @@ use central_api::{MeResponse, SignInIssuer, SignInResponse, routes};
 use runtime::Host;
 use serde_json::json;
 
-use super::{print_json, whoami};
+use super::whoami;
 use crate::args::login::{LoginArgs, LoginFlow, LogoutArgs};
 use crate::client::{AdminClient, Bearer};
 use crate::context::session::{self, LoginTarget};
@@ -20,11 +20,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn login(options: &LoginArgs) -> CliResult {
     let me = process::block_on(async { Ok(start_session(options).await?.1) })?;
-    if options.report.json {
-        return print_json(&me);
-    }
-    whoami::lines(&me).into_iter().for_each(out::line);
-    Ok(())
+    out::report(options.report.json, &me, || whoami::lines(&me).into_iter().for_each(out::line))
 }
 
 /// Signs in and saves the session. Returns a client with that session, and its user.
@@ -33,7 +29,8 @@ pub(crate) async fn start_session(options: &LoginArgs) -> Result<(AdminClient, M
     let host = environment::node_host();
     let connect =
         |bearer| AdminClient::without_certificate(&host, &target.admin, target.ca.as_deref(), bearer);
-    let admin = connect(Bearer::None)?.with_timeout(RESPONSE_TIMEOUT);
+    let mut admin = connect(Bearer::None)?;
+    admin.set_timeout(RESPONSE_TIMEOUT);
     let SignInResponse { issuers } = admin.call(routes::GET_SIGN_IN).await?;
     let session =
         Box::pin(sign_in(&host, &admin, choose(&issuers, options.issuer.as_ref())?, options)).await?;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::Unit;
 use central_api::{
     ChangeResponse, McpServerRow, McpServersResponse, McpToolRow, McpToolState, ToolApprovalsRequest, routes,
 };
@@ -11,9 +10,9 @@ use serde_json::Value;
 use settings::escape_controls;
 
 use super::edit::print_change;
+use super::print_json;
 use super::requests::warn_of_gaps;
-use super::status::amount;
-use super::{print_json, with_admin};
+use super::status::dollars;
 use crate::args::mcp::{ApproveArgs, McpCommand};
 use crate::client::AdminClient;
 use crate::confirm::{confirm, will_ask};
@@ -22,8 +21,8 @@ use crate::out::{self, Table};
 
 pub fn run(command: &McpCommand) -> CliResult {
     match command {
-        McpCommand::Tools { server, refresh, report } => with_admin(&report.reach, |admin| async move {
-            let found = fetch(&admin, server.as_ref(), *refresh).await?;
+        McpCommand::Tools { server, refresh, report } => report.run(async |admin| {
+            let found = fetch(admin, server.as_ref(), *refresh).await?;
             match (report.json, server) {
                 (true, _) => return print_json(&found),
                 (false, Some(_)) => found.servers.iter().for_each(print_tools),
@@ -31,12 +30,12 @@ pub fn run(command: &McpCommand) -> CliResult {
             }
             Ok(())
         }),
-        McpCommand::Approve(options) => with_admin(&options.report.reach, |admin| async move {
+        McpCommand::Approve(options) => options.report.run(async |admin| {
             let ApproveArgs { server, digests, confirm: ask, report, .. } = options;
-            print_change(&approve(&admin, server, digests, ask.yes).await?, report.json)
+            print_change(&approve(admin, server, digests, ask.yes).await?, report.json)
         }),
-        McpCommand::Revoke { server, tools, report } => with_admin(&report.reach, |admin| async move {
-            check_known(&fetch(&admin, Some(server), false).await?, tools)?;
+        McpCommand::Revoke { server, tools, report } => report.run(async |admin| {
+            check_known(&fetch(admin, Some(server), false).await?, tools)?;
             let request = ToolApprovalsRequest { approve: BTreeMap::new(), revoke: tools.clone() };
             print_change(&admin.send(routes::CHANGE_TOOL_APPROVALS.at(server), &request).await?, report.json)
         }),
@@ -147,23 +146,22 @@ const fn is_pending(tool: &McpToolRow) -> bool {
 }
 
 fn print_servers(servers: &[McpServerRow]) {
-    if servers.is_empty() {
-        out::line("no MCP servers; add one with `portolan mcp create NAME --url URL`");
-        return;
-    }
-    let mut table = Table::new(&["server", "protocol", "reached by", "approved", "pending"]).text_columns(3);
-    for server in servers {
-        let protocols = server.edges.iter().filter_map(|edge| edge.protocol.as_deref());
-        let reached = server.edges.iter().filter(|edge| edge.protocol.is_some() && edge.error.is_none());
-        table.row(vec![
-            server.name.to_string(),
-            Vec::from_iter(protocols.collect::<BTreeSet<_>>()).join(", "),
-            format!("{} of {} edges", reached.count(), server.edges.len()),
-            server.tools.iter().filter(|tool| tool.state == McpToolState::Approved).count().to_string(),
-            server.tools.iter().filter(|tool| is_pending(tool)).count().to_string(),
-        ]);
-    }
-    table.print(0);
+    Table::of(servers)
+        .column("server", |server| &server.name)
+        .column("protocol", |server| {
+            let protocols = server.edges.iter().filter_map(|edge| edge.protocol.as_deref());
+            Vec::from_iter(protocols.collect::<BTreeSet<_>>()).join(", ")
+        })
+        .column("reached by", |server| {
+            let reached = server.edges.iter().filter(|edge| edge.protocol.is_some() && edge.error.is_none());
+            format!("{} of {} edges", reached.count(), server.edges.len())
+        })
+        .column("approved", |server| {
+            server.tools.iter().filter(|tool| tool.state == McpToolState::Approved).count()
+        })
+        .column("pending", |server| server.tools.iter().filter(|tool| is_pending(tool)).count())
+        .build()
+        .print_or("no MCP servers; add one with `portolan mcp create NAME --url URL`");
 }
 
 fn print_tools(server: &McpServerRow) {
@@ -171,12 +169,13 @@ fn print_tools(server: &McpServerRow) {
         out::line(format_args!("no edge lists a tool of {}", server.name));
         return;
     }
-    let mut table = Table::new(&["tool", "state", "digest", "price"]).text_columns(3);
-    for tool in &server.tools {
-        let price = amount(Unit::NanoUsd, tool.price.0.into());
-        table.row(vec![tool.name.clone(), tool.state.as_str().to_owned(), tool.digest.clone(), price]);
-    }
-    table.print(0);
+    Table::of(&server.tools)
+        .column("tool", |tool| &tool.name)
+        .column("state", |tool| tool.state.as_str())
+        .column("digest", |tool| &tool.digest)
+        .column("price", |tool| dollars(tool.price))
+        .build()
+        .print(0);
     server.tools.iter().filter(|tool| is_pending(tool)).for_each(|tool| out::line(describe(tool)));
 }
 

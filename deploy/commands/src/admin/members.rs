@@ -1,49 +1,47 @@
 //! `portolan nodes members`: lists and changes the membership of the central Raft cluster.
 
-use base::{Name, NodeId, RegionName};
-use central_api::{AddMemberRequest, MembersResponse, TransferRequest, routes};
-use settings::HostPort;
+use base::NodeId;
+use central_api::{AddMemberRequest, TransferRequest, routes};
 
 use super::status::members_table;
-use crate::client::AdminClient;
+use crate::args::Members;
+use crate::confirm::confirm;
 use crate::failure::CliResult;
+use crate::out;
 
-pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
-    show(&admin.call(routes::LIST_MEMBERS).await?, as_json)
-}
-
-pub(crate) const fn add_request(
-    id: u64,
-    name: Name,
-    region: RegionName,
-    mesh: HostPort,
-    replaces: Option<u64>,
-    no_vote: bool,
-) -> AddMemberRequest {
-    let replaces = match replaces {
-        Some(id) => Some(NodeId(id)),
-        None => None,
-    };
-    AddMemberRequest { id: NodeId(id), name, region, mesh, replaces, no_vote }
-}
-
-pub(super) async fn add(admin: &AdminClient, new: &AddMemberRequest, as_json: bool) -> CliResult {
-    show(&admin.send(routes::ADD_MEMBER, new).await?, as_json)
-}
-
-pub(super) async fn remove(admin: &AdminClient, id: u64, as_json: bool) -> CliResult {
-    show(&admin.call(routes::REMOVE_MEMBER.at(id)).await?, as_json)
-}
-
-pub(super) async fn transfer(admin: &AdminClient, to: u64, as_json: bool) -> CliResult {
-    show(&admin.send(routes::TRANSFER_LEADERSHIP, &TransferRequest { to: NodeId(to) }).await?, as_json)
-}
-
-fn show(members: &MembersResponse, as_json: bool) -> CliResult {
-    if as_json {
-        return super::print_json(members);
-    }
-    let leader = members.members.iter().find(|member| Some(member.id) == members.leader);
-    members_table(&members.members, leader.map(|member| &member.name)).print(0);
-    Ok(())
+pub fn run(command: &Members) -> CliResult {
+    let (Members::List(report)
+    | Members::Add { report, .. }
+    | Members::Remove { report, .. }
+    | Members::Transfer { report, .. }) = command;
+    report.run(async |admin| {
+        let members = match command {
+            Members::List(_) => admin.call(routes::LIST_MEMBERS).await?,
+            Members::Add { id, name, region, mesh_address, replaces, no_vote, .. } => {
+                let new = AddMemberRequest {
+                    id: NodeId(*id),
+                    name: name.clone(),
+                    region: region.clone(),
+                    mesh: mesh_address.clone(),
+                    replaces: replaces.map(NodeId),
+                    no_vote: *no_vote,
+                };
+                admin.send(routes::ADD_MEMBER, &new).await?
+            }
+            Members::Remove { id, confirm: ask, .. } => {
+                confirm(
+                    &format!("Permanently remove member {id} from the mesh at {}?", admin.address()),
+                    ask.yes,
+                )?;
+                admin.call(routes::REMOVE_MEMBER.at(id)).await?
+            }
+            Members::Transfer { to, .. } => {
+                admin.send(routes::TRANSFER_LEADERSHIP, &TransferRequest { to: NodeId(*to) }).await?
+            }
+        };
+        let leader = members.members.iter().find(|member| Some(member.id) == members.leader);
+        out::report(report.json, &members, || {
+            members_table(&members.members, leader.map(|member| &member.name)).print(0)
+        })
+    })
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use wire::catalog::{ObjectId, ObjectKind};
 
 use super::usage::QueryString;
-use super::{budgets, edit, print_json, with_admin};
+use super::{budgets, edit, print_json};
 use crate::args::EditArgs;
 use crate::args::objects::{Noun, ObjectArgs, ObjectVerb};
 use crate::client::AdminClient;
@@ -32,24 +32,24 @@ pub fn run(ObjectArgs { noun, verb }: &ObjectArgs) -> CliResult {
         ObjectVerb::Write(options) => &options.edit.report,
         ObjectVerb::Delete(_, _, options) => &options.report,
     };
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         match verb {
-            ObjectVerb::List(_) => list(&admin, noun, report.json).await,
-            ObjectVerb::Show(name, _) => show(&admin, noun, name, report.json).await,
-            ObjectVerb::Write(options) => Box::pin(write::run(&admin, noun, options)).await,
+            ObjectVerb::List(_) => list(admin, noun, report.json).await,
+            ObjectVerb::Show(name, _) => show(admin, noun, name, report.json).await,
+            ObjectVerb::Write(options) => Box::pin(write::run(admin, noun, options)).await,
             ObjectVerb::Delete(given, ask, options) => {
                 let mut names = Vec::new();
                 for name in given {
-                    names.push(existing_name(&admin, noun, name).await?);
+                    names.push(existing_name(admin, noun, name).await?);
                 }
                 let request = edit::request(noun.kind.as_str(), names, Vec::new(), options);
-                let deleted = edit::confirmed_deletion(&admin, request, ask.yes).await;
+                let deleted = edit::confirmed_deletion(admin, request, ask.yes).await;
                 if noun.kind == ObjectKind::Region {
                     out::stderr_line(
                         "note: this command deletes only a region's position; `portolan regions remove` removes its machines",
                     );
                 }
-                finish(&admin, &deleted?, options).await
+                finish(admin, &deleted?, options).await
             }
         }
     })
@@ -58,22 +58,23 @@ pub fn run(ObjectArgs { noun, verb }: &ObjectArgs) -> CliResult {
 async fn list(admin: &AdminClient, noun: &Noun, as_json: bool) -> CliResult {
     let mut objects = all(admin, noun.kind, "").await?;
     objects.retain(|object| noun.kind != ObjectKind::Model || is_mcp(object) == noun.is_mcp());
-    if as_json {
-        return print_json(&objects);
-    }
-    if objects.is_empty() {
-        out::line(format_args!("none yet; add one with `{} NAME`", noun.command("create")));
-        return Ok(());
-    }
-    let mut table = Table::new(noun.columns);
-    for object in &objects {
-        table.row(noun.columns.iter().map(|path| cell(object, path)).collect());
-    }
-    table.print(0);
-    if noun.kind == ObjectKind::Model && objects.iter().any(|object| cell(object, "name").ends_with('*')) {
-        out::stderr_line("hint: `portolan models available PRESET` lists the models and prices behind a *");
-    }
-    Ok(())
+    out::report(as_json, &objects, || {
+        if objects.is_empty() {
+            out::line(format_args!("none yet; add one with `{} NAME`", noun.command("create")));
+            return;
+        }
+        let mut table = Table::new(noun.columns);
+        for object in &objects {
+            table.row(noun.columns.iter().map(|path| cell(object, path)).collect());
+        }
+        table.print(0);
+        if noun.kind == ObjectKind::Model && objects.iter().any(|object| cell(object, "name").ends_with('*'))
+        {
+            out::stderr_line(
+                "hint: `portolan models available PRESET` lists the models and prices behind a *",
+            );
+        }
+    })
 }
 
 async fn show(admin: &AdminClient, noun: &Noun, given: &str, as_json: bool) -> CliResult {
@@ -192,16 +193,14 @@ async fn finish(admin: &AdminClient, done: &ChangeResponse, options: &EditArgs) 
     if done.changed {
         await_edges(admin).await;
     }
-    if options.report.json {
-        return print_json(done);
-    }
-    if options.dry_run {
-        edit::print_plan(&done.text);
-        out::stderr_line("dry run: nothing was changed");
-    } else {
-        edit::print_steps(&done.text);
-    }
-    Ok(())
+    out::report(options.report.json, done, || {
+        if options.dry_run {
+            edit::print_plan(&done.text);
+            out::stderr_line("dry run: nothing was changed");
+        } else {
+            edit::print_steps(&done.text);
+        }
+    })
 }
 
 /// Waits briefly until the connected edges have the latest change, so that the next request of a script sees it.

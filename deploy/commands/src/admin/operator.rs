@@ -8,7 +8,6 @@ use central_api::{NewOperator, OperatorCertificate, OperatorRequest, routes};
 use mesh::{CA_FILE, CERTIFICATE_FILE, CredentialsError, KEY_FILE, NodeCredentials, PeerCheck, pki};
 use runtime::Host;
 
-use super::{print_json, with_admin};
 use crate::args::ReportArgs;
 use crate::client::AdminClient;
 use crate::context::{Identity, resolve};
@@ -50,7 +49,7 @@ pub fn issue(name: &Name, dir: &Path, days: u32, report: &ReportArgs) -> CliResu
         return Err(CliError::local(format!("{} already holds a certificate", dir.display()))
             .hint("choose another --out, or remove that directory"));
     }
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let key = pki::generate_key(&Host::real()).map_err(CliError::local)?;
         let public_key = pki::public_key(&key).map_err(CliError::local)?;
         let operator = Some(NewOperator { name: name.clone(), public_key });
@@ -70,30 +69,28 @@ pub fn renew(days: u32, report: &ReportArgs) -> CliResult {
         return Err(CliError::new(ExitReason::Usage, "a token or a session has no certificate to renew")
             .hint("add --credentials DIR"));
     };
-    with_admin(&report.reach, |admin| async move {
-        print_certificate(&renew_in(&Host::real(), &admin, &dir, days).await?, &dir, report.json)
+    report.run(async |admin| {
+        print_certificate(&renew_in(&Host::real(), admin, &dir, days).await?, &dir, report.json)
     })
 }
 
 fn print_certificate(signed: &OperatorCertificate, dir: &Path, as_json: bool) -> CliResult {
-    if as_json {
-        return print_json(signed);
-    }
-    let until = out::utc(signed.expires.as_millis());
-    out::line(format_args!(
-        "{} holds the certificate of {}, valid until {until}",
-        dir.display(),
-        signed.name
-    ));
-    match signed.roles.as_deref() {
-        Some([]) => out::line(format_args!(
-            "It has no role. Give it one with `portolan auth roles create NAME --role ROLE --certificate {}`",
+    out::report(as_json, signed, || {
+        let until = out::utc(signed.expires);
+        out::line(format_args!(
+            "{} holds the certificate of {}, valid until {until}",
+            dir.display(),
             signed.name
-        )),
-        Some(held) => out::line(format_args!("Its roles: {}", super::whoami::roles(held))),
-        None => {}
-    }
-    Ok(())
+        ));
+        match signed.roles.as_deref() {
+            Some([]) => out::line(format_args!(
+                "It has no role. Give it one with `portolan auth roles create NAME --role ROLE --certificate {}`",
+                signed.name
+            )),
+            Some(held) => out::line(format_args!("Its roles: {}", super::whoami::roles(held))),
+            None => {}
+        }
+    })
 }
 
 /// Renews an admin's certificate in time, and otherwise warns before it expires. A failure never stops the command.
@@ -138,8 +135,7 @@ async fn renew_in(
         admin.send(routes::SIGN_OPERATOR_CERTIFICATE, &OperatorRequest { operator: None, days }).await?;
     let current = NodeCredentials::load(host, dir).await.map_err(CliError::local)?.expires();
     if current > signed.expires {
-        let message =
-            format!("the certificate is kept: it is already valid until {}", out::utc(current.as_millis()));
+        let message = format!("the certificate is kept: it is already valid until {}", out::utc(current));
         return Err(CliError::new(ExitReason::Refused, message).hint("renew it later, or raise --days"));
     }
     let key = files::read(&dir.join(KEY_FILE))?;
@@ -151,7 +147,7 @@ async fn renew_in(
 
 fn expiry_warning(dir: &Path, expires: WallMs, now: WallMs) -> Option<String> {
     (expires.since(now) < WARNING_PERIOD).then(|| {
-        let at = out::utc(expires.as_millis());
+        let at = out::utc(expires);
         format!("warning: your operator certificate expires at {at}; {}", rotation_hint(dir))
     })
 }

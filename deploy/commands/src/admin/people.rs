@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::objects::await_edges;
 use super::status::amount;
-use super::{keys, login, print_json, receipts, with_admin};
+use super::{keys, login, print_json, receipts};
 use crate::args::OutputFormat;
 use crate::args::login::LoginArgs;
 use crate::args::people::{EnableArgs, People, PersonArgs, TeamArgs};
@@ -28,10 +28,7 @@ pub fn run(command: &People) -> CliResult {
     match command {
         People::Key { tenant, model, login } => create_key(tenant.as_deref(), model.as_ref(), login),
         People::Me { revoke, team } => {
-            with_admin(
-                &team.report.reach,
-                |admin| async move { show_own(&admin, team, revoke.as_ref()).await },
-            )
+            team.report.run(async |admin| show_own(admin, team, revoke.as_ref()).await)
         }
         People::Enable(options) => change(&options.team, routes::SET_PERSONAL_KEYS, &terms(options)),
         People::Disable(team) => change(
@@ -39,7 +36,7 @@ pub fn run(command: &People) -> CliResult {
             routes::SET_PERSONAL_KEYS,
             &PersonalKeysRequest { paused: Some(true), ..Default::default() },
         ),
-        People::List(team) => with_admin(&team.report.reach, |admin| async move { list(&admin, team).await }),
+        People::List(team) => team.report.run(async |admin| list(admin, team).await),
         People::Budget { who, limit } => change_person(who, Some(limit.clone()), None),
         People::Remove { who, confirm: ask } => {
             confirm(&format!("Permanently revoke the personal keys of {}?", who.person), ask.yes)?;
@@ -81,15 +78,11 @@ fn change<Q: serde::Serialize + Sync>(
     route: routes::Route<Q, ChangeResponse>,
     request: &Q,
 ) -> CliResult {
-    with_admin(&team.report.reach, |admin| async move {
-        let tenant = keys::chosen_tenant(&admin, team.tenant.as_deref()).await?;
+    team.report.run(async |admin| {
+        let tenant = keys::chosen_tenant(admin, team.tenant.as_deref()).await?;
         let done = admin.send(route.at(tenant), request).await?;
-        await_edges(&admin).await;
-        if team.report.json {
-            return print_json(&done);
-        }
-        done.text.lines().for_each(out::line);
-        Ok(())
+        await_edges(admin).await;
+        out::report(team.report.json, &done, || done.text.lines().for_each(out::line))
     })
 }
 
@@ -103,37 +96,27 @@ async fn list(admin: &AdminClient, team: &TeamArgs) -> CliResult {
         next = page.next;
     }
     people.sort_by(|one, other| one.name.cmp(&other.name));
-    if team.report.json {
-        return print_json(&people);
-    }
-    let mut table = Table::new(&["name", "spent", "keys", "last used", "lapses", "subject", "user hash"]);
-    for person in people {
-        table.row(vec![
-            person.name,
-            spending(&person.budgets),
-            match (person.removed, person.left && person.active_keys == 0) {
+    out::report(team.report.json, &people, || {
+        Table::of(&people)
+            .column("name", |person| &person.name)
+            .column("spent", |person| spending(&person.budgets))
+            .column("keys", |person| match (person.removed, person.left && person.active_keys == 0) {
                 (true, _) => "removed".to_owned(),
                 (false, true) => "left the group".to_owned(),
                 (false, false) => person.active_keys.to_string(),
-            },
-            keys::time(person.last_used),
-            keys::time(person.lapses),
-            person.subject,
-            person.user_hash,
-        ]);
-    }
-    if table.is_empty() {
-        out::line(format_args!("nobody has a personal key of tenant {tenant}"));
-    } else {
-        table.print(0);
-    }
-    Ok(())
+            })
+            .column("last used", |person| keys::time(person.last_used))
+            .column("lapses", |person| keys::time(person.lapses))
+            .column("subject", |person| &person.subject)
+            .column("user hash", |person| &person.user_hash)
+            .build()
+            .print_or(format_args!("nobody has a personal key of tenant {tenant}"))
+    })
 }
 
 fn spending(accounts: &[BudgetAccount]) -> String {
-    let text = |one: &BudgetAccount| {
-        format!("{} of {}", amount(one.unit, one.spent.0.into()), amount(one.unit, one.limit.0.into()))
-    };
+    let text =
+        |one: &BudgetAccount| format!("{} of {}", amount(one.unit, one.spent), amount(one.unit, one.limit));
     if accounts.is_empty() {
         "no budget".to_owned()
     } else {
@@ -169,17 +152,15 @@ async fn show_own(admin: &AdminClient, team: &TeamArgs, revoke: Option<&Name>) -
     if let Some(name) = revoke {
         admin.call(routes::REVOKE_PERSONAL_KEY.at(name)).await?;
     }
-    let mut own = admin.call(routes::GET_PERSONAL_KEYS.at(tenant)).await?;
-    if team.report.json {
-        return print_json(&own);
-    }
-    out::line(format_args!("Spent in tenant {}: {}", own.tenant, spending(&own.budgets)));
-    own.receipts.truncate(SHOWN_REQUESTS);
-    for table in [keys::table(&own.keys), receipts::table(&own.receipts, OutputFormat::Table)] {
-        out::line("");
-        table.without(&["tenant", "app", "owner", "labels", "display name", "user"]).print(0);
-    }
-    Ok(())
+    let own = admin.call(routes::GET_PERSONAL_KEYS.at(tenant)).await?;
+    out::report(team.report.json, &own, || {
+        out::line(format_args!("Spent in tenant {}: {}", own.tenant, spending(&own.budgets)));
+        let newest = own.receipts.get(..SHOWN_REQUESTS).unwrap_or(&own.receipts);
+        for table in [keys::table(&own.keys), receipts::table(newest, OutputFormat::Table)] {
+            out::line("");
+            table.without(&["tenant", "app", "owner", "labels", "display name", "user"]).print(0);
+        }
+    })
 }
 
 /// Prints only shell commands to standard output, so that they can be saved or evaluated.

@@ -14,7 +14,6 @@ use central_core::regions::RolloutMove;
 use runtime::Host;
 use wire::regions::{AllocationMode, POD_IN_PREPARATION};
 
-use super::{print_json, with_admin};
 use crate::args::regions;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -25,54 +24,43 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Consecutive polls with errors before a rollout counts as stalled. An error may be left over from the previous
 /// rollout.
 const STALLED_POLLS: usize = 10;
+const NO_ROOM_HINT: &str =
+    "if `portolan regions list` shows no region down, add GPUs, or widen `serving.placement.regions`";
 
 pub fn run(command: regions::PlacementCommand) -> CliResult {
     match command {
-        regions::PlacementCommand::Status { model, all, report } => {
-            with_admin(&report.reach, |admin| async move {
-                let mut now = admin.call(routes::GET_PLACEMENT).await?;
-                if let Some(model) = &model {
-                    select(&mut now, model)?;
-                }
-                print_status(
-                    &now,
-                    if all || model.is_some() { usize::MAX } else { status::MAX_ROWS },
-                    report.json,
-                )
-            })
-        }
-        regions::PlacementCommand::Plan(report) => with_admin(&report.reach, |admin| async move {
-            let proposal = proposal(&admin, None).await?;
-            if report.json {
-                return print_json(&proposal);
+        regions::PlacementCommand::Status { model, all, report } => report.run(async |admin| {
+            let mut now = admin.call(routes::GET_PLACEMENT).await?;
+            if let Some(model) = &model {
+                select(&mut now, model)?;
             }
-            show(&proposal);
-            Ok(())
+            print_status(
+                &now,
+                if all || model.is_some() { usize::MAX } else { status::MAX_ROWS },
+                report.json,
+            )
         }),
-        regions::PlacementCommand::Apply { file, no_wait, report } => {
-            with_admin(&report.reach, |admin| async move {
-                let proposal = proposal(&admin, file.as_deref()).await?;
-                if !report.json {
-                    show(&proposal);
-                    out::line("");
-                }
-                let started = admin.send(routes::APPLY_PLACEMENT, &proposal.rollout).await?;
-                let now = if no_wait { started } else { wait(&admin).await? };
-                print_status(&now, status::MAX_ROWS, report.json)?;
-                if proposal.unplaced.is_empty() {
-                    return Ok(());
-                }
-                Err(CliError::new(
-                    ExitReason::Refused,
-                    format!(
-                        "no room for {}; running replicas are kept",
-                        status::list_models(&proposal.unplaced)
-                    ),
-                )
-                .hint("if `portolan regions list` shows no region down, add GPUs, or widen `serving.placement.regions`"))
-            })
-        }
-        regions::PlacementCommand::Auto { state, report } => with_admin(&report.reach, |admin| async move {
+        regions::PlacementCommand::Plan(report) => report.run(async |admin| {
+            let proposal = proposal(admin, None).await?;
+            out::report(report.json, &proposal, || show(&proposal))
+        }),
+        regions::PlacementCommand::Apply { file, no_wait, report } => report.run(async |admin| {
+            let proposal = proposal(admin, file.as_deref()).await?;
+            if !report.json {
+                show(&proposal);
+                out::line("");
+            }
+            let started = admin.send(routes::APPLY_PLACEMENT, &proposal.rollout).await?;
+            let now = if no_wait { started } else { wait(admin).await? };
+            print_status(&now, status::MAX_ROWS, report.json)?;
+            if proposal.unplaced.is_empty() {
+                return Ok(());
+            }
+            let message =
+                format!("no room for {}; running replicas are kept", status::list_models(&proposal.unplaced));
+            Err(CliError::new(ExitReason::Refused, message).hint(NO_ROOM_HINT))
+        }),
+        regions::PlacementCommand::Auto { state, report } => report.run(async |admin| {
             let now =
                 admin.send(routes::SET_AUTO_PLACEMENT, &AutoPlacementRequest { on: state == "on" }).await?;
             print_status(&now, status::MAX_ROWS, report.json)
@@ -150,27 +138,17 @@ fn show(ProposalResponse { rollout, before, after, worthwhile, unplaced }: &Prop
         return out::line("nothing to start or stop");
     }
     print_moves(&rollout.waves);
-    let mut table = Table::new(&[
-        "",
-        "GPUS",
-        "UNSERVED TOKENS/S",
-        "CRITICAL, AT RISK",
-        "COST (LATENCY + GPUS)",
-        "OF WHICH MIGRATION",
-    ]);
     // An empty mesh without demand costs nothing.
     let whole = if before.cost > 0.0 { before.cost } else { after.cost };
     let percent = |cost: f64| format!("{:.1}%", 100.0 * cost / whole.max(1.0));
-    for (when, effect) in [("before", before), ("after", after)] {
-        table.row(vec![
-            when.to_owned(),
-            effect.gpus.to_string(),
-            effect.unserved.to_string(),
-            effect.at_risk.to_string(),
-            percent(effect.cost),
-            percent(effect.move_cost),
-        ]);
-    }
+    let table = Table::of([("before", before), ("after", after)])
+        .column("", |(when, _)| when)
+        .column("GPUS", |(_, effect)| &effect.gpus)
+        .column("UNSERVED TOKENS/S", |(_, effect)| &effect.unserved)
+        .column("CRITICAL, AT RISK", |(_, effect)| &effect.at_risk)
+        .column("COST (LATENCY + GPUS)", |(_, effect)| percent(effect.cost))
+        .column("OF WHICH MIGRATION", |(_, effect)| percent(effect.move_cost))
+        .build();
     out::raw(&format!("\n{}", table.text(0)));
     if !worthwhile {
         out::line("the gain is too small for automatic placement to apply this plan");
@@ -204,9 +182,5 @@ fn select(now: &mut PlacementResponse, model: &ModelName) -> CliResult {
 }
 
 fn print_status(now: &PlacementResponse, max_rows: usize, as_json: bool) -> CliResult {
-    if as_json {
-        return print_json(now);
-    }
-    out::line(status::describe(now, max_rows));
-    Ok(())
+    out::report(as_json, now, || out::line(status::describe(now, max_rows)))
 }

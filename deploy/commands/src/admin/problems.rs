@@ -59,8 +59,8 @@ pub fn print(item: &AttentionItem) {
 /// The lines below a problem's cause. Each has a label, so that a provider's message cannot pose as a next step.
 pub fn details(item: &AttentionItem) -> Vec<String> {
     let is_dated = item.since != WallMs::default() && item.severity != AttentionSeverity::Notice;
-    let since = is_dated.then(|| utc(item.since.as_millis()));
-    let until = item.until.map(|until| utc(until.as_millis()));
+    let since = is_dated.then(|| utc(item.since));
+    let until = item.until.map(utc);
     let is_open = until.is_none();
     let fields = [
         ("since", since.as_deref()),

@@ -30,7 +30,7 @@ const COLUMNS: [Dimension; 10] = [
     Dimension::Code,
 ];
 
-pub(super) async fn show(admin: &AdminClient, options: &args::Receipts) -> CliResult {
+pub async fn show(admin: &AdminClient, options: &args::Receipts) -> CliResult {
     let mut query = QueryString::from_filter(&options.chosen);
     if let Some(request) = &options.request {
         query.put("request", request);
@@ -101,7 +101,7 @@ pub(super) fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table
         .collect();
     let mut table = out::Table::new(&heading).text_columns(heading.len());
     for receipt in receipts {
-        let who = [utc(receipt.at.as_millis()), receipt.request.clone(), receipt.edge.to_string()];
+        let who = [utc(receipt.at), receipt.request.clone(), receipt.edge.to_string()];
         let user = receipt.user.clone().unwrap_or_default();
         let values = COLUMNS.iter().map(|one| receipt.values.get(one).cloned().flatten().unwrap_or_default());
         let sums = [receipt.input.0.to_string(), receipt.output.0.to_string()];

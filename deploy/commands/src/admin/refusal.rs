@@ -23,7 +23,7 @@ fn lines(refusal: &RefusalResponse) -> Vec<String> {
     let RefusalResponse { edge, region, tenant, app, key, .. } = refusal;
     let asked = refusal.requested_model.as_ref().map(|asked| format!(" for {asked}")).unwrap_or_default();
     let central = if refusal.attached { "" } else { ", while disconnected from central," };
-    let at = utc(refusal.at.as_millis());
+    let at = utc(refusal.at);
     let mut lines = vec![
         format!("{at}: {edge} ({region}){central} refused a request{asked} from {tenant}/{app}, key {key}"),
         format!("{}: {}", refusal.code.as_str(), refusal.message),
@@ -34,42 +34,39 @@ fn lines(refusal: &RefusalResponse) -> Vec<String> {
 }
 
 fn table(budgets: &[RefusalBudget]) -> out::Table {
-    let heading = [
-        "budget",
-        "needed",
-        "free at edge",
-        "held at edge",
-        "spent, as edge knew",
-        "spent, now",
-        "limit",
-        "remaining",
-    ];
-    let mut table = out::Table::new(&heading);
-    for row in budgets {
-        let of = |value: Amount| amount(row.unit.unwrap_or(Unit::Requests), value.0.into());
-        let name = match &row.user {
+    out::Table::of(budgets)
+        .column("budget", |row| match &row.user {
             Some(user) => format!("{} (user {user})", row.budget),
             None => row.budget.to_string(),
-        };
-        let now = row.now.as_ref();
-        table.row(vec![
-            name,
-            of(row.needed),
-            of(row.free),
-            of(row.held),
-            row.last_grant.map(|said| of(said.spent)).unwrap_or_default(),
-            now.map(|now| of(now.spent)).unwrap_or_default(),
-            now.map(|now| of(now.limit)).unwrap_or_default(),
-            now.map(|now| of(now.unspent.unwrap_or(now.remaining))).unwrap_or_default(),
-        ]);
-    }
-    table
+        })
+        .column("needed", |row| amount(row.unit.unwrap_or(Unit::Requests), row.needed))
+        .column("free at edge", |row| amount(row.unit.unwrap_or(Unit::Requests), row.free))
+        .column("held at edge", |row| amount(row.unit.unwrap_or(Unit::Requests), row.held))
+        .column("spent, as edge knew", |row| {
+            row.last_grant
+                .map(|said| amount(row.unit.unwrap_or(Unit::Requests), said.spent))
+                .unwrap_or_default()
+        })
+        .column("spent, now", |row| {
+            let now = row.now.as_ref();
+            now.map(|now| amount(row.unit.unwrap_or(Unit::Requests), now.spent)).unwrap_or_default()
+        })
+        .column("limit", |row| {
+            let now = row.now.as_ref();
+            now.map(|now| amount(row.unit.unwrap_or(Unit::Requests), now.limit)).unwrap_or_default()
+        })
+        .column("remaining", |row| {
+            let now = row.now.as_ref();
+            now.map(|now| amount(row.unit.unwrap_or(Unit::Requests), now.unspent.unwrap_or(now.remaining)))
+                .unwrap_or_default()
+        })
+        .build()
 }
 
 /// Explains why the budget would still reject the call, or notes that it was removed.
 fn shortfall_note(row: &RefusalBudget) -> Option<String> {
     let Some(now) = &row.now else { return Some(format!("{} is no longer configured", row.budget)) };
-    let of = |value: Amount| amount(now.unit, value.0.into());
+    let of = |value: Amount| amount(now.unit, value);
     let holders: Vec<String> = now
         .holders
         .iter()
@@ -80,8 +77,7 @@ fn shortfall_note(row: &RefusalBudget) -> Option<String> {
     if now.soft || row.needed <= now.remaining {
         return None;
     }
-    let until =
-        now.until.map(|end| format!("; the budget resets at {}", utc(end.as_millis()))).unwrap_or_default();
+    let until = now.until.map(|end| format!("; the budget resets at {}", utc(end))).unwrap_or_default();
     let credit = if holders.is_empty() {
         "no edge holds any of its credit".to_owned()
     } else {

@@ -12,12 +12,15 @@ use central_api::{
 use serde::Serialize;
 use wire::regions::SiteName;
 
-use super::{placement, print_json, problems, with_admin};
+use super::{placement, print_json, problems};
 use crate::args::ReportArgs;
 use crate::args::regions::{EvacuateArgs, RegionsCommand};
 use crate::failure::CliResult;
 use crate::out::utc;
 use crate::out::{self, Table};
+
+const NO_PLAN: &str =
+    "no traffic plan yet: models with replicas are planned within ten seconds of their first few requests";
 
 pub fn run(command: RegionsCommand) -> CliResult {
     let evacuate = |route: routes::Route<_, _>, EvacuateArgs { region, seconds, force, report }| {
@@ -40,12 +43,12 @@ pub fn run(command: RegionsCommand) -> CliResult {
 }
 
 fn list(report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let mut regions = admin.call(routes::GET_REGIONS).await?;
         if report.json {
             return print_json(&regions);
         }
-        let mut open = problems::fetch(&admin, false).await.map(|list| list.problems).unwrap_or_default();
+        let mut open = problems::fetch(admin, false).await.map(|list| list.problems).unwrap_or_default();
         open.retain(|item| item.severity != AttentionSeverity::Notice && item.tenant.is_none());
         for (site, row) in regions.sites.iter_mut().filter(|(_site, row)| row.state == "up") {
             if let Some(state) = open.iter().find_map(|item| impaired_state(site, item)) {
@@ -81,44 +84,39 @@ fn impaired_state(site: &SiteName, item: &AttentionItem) -> Option<&'static str>
 }
 
 fn plan(report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let plan = admin.call(routes::GET_TRAFFIC_PLAN).await?;
-        if report.json {
-            return print_json(&plan);
-        }
-        let shares = |weights: &BTreeMap<SiteName, u16>| {
-            join_or_dash(
-                weights.iter().map(|(site, weight)| format!("{site} {}%", f64::from(*weight) / 10.0)),
-            )
-        };
-        let mut table = Table::new(&["MODEL", "RESIDENCY", "FROM", "TO", "BACKUPS"]);
-        for row in &plan.rows {
-            let backups: Vec<_> = row
-                .backups
-                .iter()
-                .filter(|(lost, _)| row.weights.contains_key(*lost))
-                .map(|(lost, backup)| format!("without {lost}: {}", shares(backup)))
-                .collect();
-            table.row(vec![
-                row.model.to_string(),
-                row.residency.to_string(),
-                row.from.to_string(),
-                shares(&row.weights),
-                backups.join("; "),
-            ]);
-        }
-        if table.is_empty() {
-            out::line(
-                "no traffic plan yet: models with replicas are planned within ten seconds of their first few requests",
-            );
-        } else {
-            out::line(format!(
-                "{}\ncomputed {} s ago; edges deviate from the plan when load or health requires it",
-                table.text(0),
-                plan.age_s
-            ));
-        }
-        Ok(())
+        out::report(report.json, &plan, || {
+            let shares = |weights: &BTreeMap<SiteName, u16>| {
+                join_or_dash(
+                    weights.iter().map(|(site, weight)| format!("{site} {}%", f64::from(*weight) / 10.0)),
+                )
+            };
+            let table = Table::of(&plan.rows)
+                .column("MODEL", |row| &row.model)
+                .column("RESIDENCY", |row| &row.residency)
+                .column("FROM", |row| &row.from)
+                .column("TO", |row| shares(&row.weights))
+                .column("BACKUPS", |row| {
+                    let backups: Vec<_> = row
+                        .backups
+                        .iter()
+                        .filter(|(lost, _)| row.weights.contains_key(*lost))
+                        .map(|(lost, backup)| format!("without {lost}: {}", shares(backup)))
+                        .collect();
+                    backups.join("; ")
+                })
+                .build();
+            if table.is_empty() {
+                out::line(NO_PLAN);
+            } else {
+                out::line(format!(
+                    "{}\ncomputed {} s ago; edges deviate from the plan when load or health requires it",
+                    table.text(0),
+                    plan.age_s
+                ));
+            }
+        })
     })
 }
 
@@ -127,7 +125,7 @@ fn send_order<Q: Serialize + Sync>(
     body: &Q,
     report: &ReportArgs,
 ) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let regions = admin.send(route, body).await?;
         show(&regions, &[sites_table(&regions)], report.json)
     })
@@ -144,105 +142,95 @@ fn return_to_service(site: &SiteName, request: &SiteReturnRequest, report: &Repo
 }
 
 fn show(regions: &RegionsResponse, tables: &[Table], as_json: bool) -> CliResult {
-    if as_json {
-        return print_json(regions);
-    }
-    out::raw(
-        &tables
-            .iter()
-            .filter(|table| !table.is_empty())
-            .map(|table| table.text(0))
-            .collect::<Vec<_>>()
-            .join("\n"),
-    );
-    for (site, outage) in
-        regions.sites.iter().flat_map(|(site, row)| row.outages.iter().map(move |outage| (site, outage)))
-    {
-        out::line(format!(
-            "ejected: replica {} of {} at {site}: {}",
-            outage.replica,
-            outage.model,
-            outage.reason.as_deref().unwrap_or("has been failing for a long time")
-        ));
-    }
-    for (site, row) in &regions.sites {
-        for found in row.discovered.iter().filter(|found| !found.addresses.is_empty()) {
+    out::report(as_json, regions, || {
+        out::raw(
+            &tables
+                .iter()
+                .filter(|table| !table.is_empty())
+                .map(|table| table.text(0))
+                .collect::<Vec<_>>()
+                .join("\n"),
+        );
+        for (site, outage) in
+            regions.sites.iter().flat_map(|(site, row)| row.outages.iter().map(move |outage| (site, outage)))
+        {
             out::line(format!(
-                "from DNS: replica {} of {} at {site}: {}",
-                found.replica,
-                found.model,
-                found.addresses.join(", ")
+                "ejected: replica {} of {} at {site}: {}",
+                outage.replica,
+                outage.model,
+                outage.reason.as_deref().unwrap_or("has been failing for a long time")
             ));
         }
-        row.problems.iter().for_each(|problem| out::line(format!("problem at {site}: {problem}")));
-    }
-    for LatchRow { latch, cause, since } in &regions.latches {
-        out::line(format!(
-            "cordoned: {latch} ({cause}, {}), until `portolan regions resume {} --model {}`",
-            utc(since.as_millis()),
-            latch.site,
-            latch.model
-        ));
-    }
-    Ok(())
+        for (site, row) in &regions.sites {
+            for found in row.discovered.iter().filter(|found| !found.addresses.is_empty()) {
+                out::line(format!(
+                    "from DNS: replica {} of {} at {site}: {}",
+                    found.replica,
+                    found.model,
+                    found.addresses.join(", ")
+                ));
+            }
+            row.problems.iter().for_each(|problem| out::line(format!("problem at {site}: {problem}")));
+        }
+        for LatchRow { latch, cause, since } in &regions.latches {
+            out::line(format!(
+                "cordoned: {latch} ({cause}, {}), until `portolan regions resume {} --model {}`",
+                utc(*since),
+                latch.site,
+                latch.model
+            ));
+        }
+    })
 }
 
 fn sites_table(regions: &RegionsResponse) -> Table {
-    let mut table =
-        Table::new(&["REGION", "STATE", "ORDER ENDS", "EDGES", "UNREACHABLE FROM", "ROUND TRIPS"]);
-    for (site, row) in &regions.sites {
-        let ends = row.order_ends_s.map(|s| format!("in {}:{:02}:{:02}", s / 3_600, s / 60 % 60, s % 60));
-        let rtts = row.rtts_us.iter().map(|(to, us)| format!("{to} {} ms", us.div_ceil(1_000)));
-        table.row(vec![
-            site.to_string(),
-            row.state.clone(),
-            join_or_dash(ends),
-            join_or_dash(&row.edges),
-            join_or_dash(&row.silent_at),
-            join_or_dash(rtts),
-        ]);
-    }
-    table
+    Table::of(&regions.sites)
+        .column("REGION", |(site, _)| site)
+        .column("STATE", |(_, row)| &row.state)
+        .column("ORDER ENDS", |(_, row)| {
+            let ends = row.order_ends_s.map(|s| format!("in {}:{:02}:{:02}", s / 3_600, s / 60 % 60, s % 60));
+            join_or_dash(ends)
+        })
+        .column("EDGES", |(_, row)| join_or_dash(&row.edges))
+        .column("UNREACHABLE FROM", |(_, row)| join_or_dash(&row.silent_at))
+        .column("ROUND TRIPS", |(_, row)| {
+            let rtts = row.rtts_us.iter().map(|(to, us)| format!("{to} {} ms", us.div_ceil(1_000)));
+            join_or_dash(rtts)
+        })
+        .build()
 }
 
 fn load_table(regions: &RegionsResponse) -> Table {
-    let mut table =
-        Table::new(&["MODEL", "REGION", "READY", "CALLS", "WAIT MS", "MEMORY %", "CAPACITY", "SUSPECTED BY"]);
-    for (model, (region, row)) in
-        regions.models.iter().flat_map(|(model, pool)| pool.regions.iter().map(move |one| (model, one)))
-    {
+    Table::of(
+        regions.models.iter().flat_map(|(model, pool)| pool.regions.iter().map(move |one| (model, one))),
+    )
+    .column("MODEL", |(model, (_, _))| model)
+    .column("REGION", |(_, (region, _))| region)
+    .column("READY", |(_, (_, row))| format!("{}/{}", join_or_dash(row.ready), row.replicas))
+    .column("CALLS", |(_, (_, row))| join_or_dash(row.calls))
+    .column("WAIT MS", |(_, (_, row))| join_or_dash(row.wait_ms))
+    .column("MEMORY %", |(_, (_, row))| join_or_dash(row.memory_percent))
+    .column("CAPACITY", |(_, (_, row))| join_or_dash(row.capacity))
+    .column("SUSPECTED BY", |(_, (_, row))| {
         let doubts = row.doubts.iter().map(|(edge, status)| format!("{edge} ({})", status.as_str()));
-        table.row(vec![
-            model.to_string(),
-            region.to_string(),
-            format!("{}/{}", join_or_dash(row.ready), row.replicas),
-            join_or_dash(row.calls),
-            join_or_dash(row.wait_ms),
-            join_or_dash(row.memory_percent),
-            join_or_dash(row.capacity),
-            join_or_dash(doubts),
-        ]);
-    }
-    table
+        join_or_dash(doubts)
+    })
+    .build()
 }
 
 fn headroom_table(regions: &RegionsResponse) -> Table {
-    let mut table = Table::new(&["MODEL", "DEMAND (TOKENS/S)", "HEADROOM", "N-1 HEADROOM", "WORST LOSS"]);
     let spare = |spare: Option<i64>| {
         join_or_dash(
             spare.map(|spare| if spare < 0 { format!("{spare} DEFICIT") } else { spare.to_string() }),
         )
     };
-    for (model, row) in regions.models.iter().filter(|(_, row)| row.demand.is_some()) {
-        table.row(vec![
-            model.to_string(),
-            join_or_dash(row.demand),
-            spare(row.headroom),
-            spare(row.headroom_after_loss),
-            join_or_dash(&row.worst_loss),
-        ]);
-    }
-    table
+    Table::of(regions.models.iter().filter(|(_, row)| row.demand.is_some()))
+        .column("MODEL", |(model, _)| model)
+        .column("DEMAND (TOKENS/S)", |(_, row)| join_or_dash(row.demand))
+        .column("HEADROOM", |(_, row)| spare(row.headroom))
+        .column("N-1 HEADROOM", |(_, row)| spare(row.headroom_after_loss))
+        .column("WORST LOSS", |(_, row)| join_or_dash(&row.worst_loss))
+        .build()
 }
 
 /// Joins items into one cell; a dash if there are none.

@@ -8,7 +8,6 @@ use central_api::{RecoveryRequest, RecoveryResponse, RemovalRequest, RemovalResp
 use runtime::Host;
 
 use super::identities::{JoinTerms, join_line};
-use super::{print_json, with_admin};
 use crate::args::removal::{RecoverArgs, RemoveRegionArgs, ReplaceArgs};
 use crate::client::AdminClient;
 use crate::confirm::{confirm, will_ask};
@@ -22,37 +21,37 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn replace(options: &ReplaceArgs) -> CliResult {
-    with_admin(&options.report.reach, |admin| async move {
+    options.report.run(async |admin| {
         let request = RemovalRequest { machine: Some(options.machine.clone()), ..RemovalRequest::default() };
-        let removal = begin(&admin, &request, options.confirm.yes).await?;
-        wait_for_removal(&admin, &removal).await?;
+        let removal = begin(admin, &request, options.confirm.yes).await?;
+        wait_for_removal(admin, &removal).await?;
         out::stderr_line(format_args!("Removed and revoked {}.", nodes_of(&removal)));
         for edge in &removal.edges {
-            out::stderr_line(format_args!(
-                "Any credit that it held stays reserved; `portolan budgets leases lost {edge} --refund` frees it."
-            ));
+            let command = format!("portolan budgets leases lost {edge} --refund");
+            out::stderr_line(format_args!("Any credit that it held stays reserved; `{command}` frees it."));
         }
         let terms = JoinTerms { edge_only: removal.members.is_empty(), ..JoinTerms::default() };
-        let line = join_line(&admin, &removal.region, terms).await?;
-        if options.report.json {
-            return print_json(&line);
-        }
-        let expires = out::utc(line.expires.as_millis());
-        out::stderr_line(format_args!("Run this on the new machine in {}, before {expires}:", line.region));
-        out::line(&line.command);
-        Ok(())
+        let line = join_line(admin, &removal.region, terms).await?;
+        out::report(options.report.json, &line, || {
+            let expires = out::utc(line.expires);
+            out::stderr_line(format_args!(
+                "Run this on the new machine in {}, before {expires}:",
+                line.region
+            ));
+            out::line(&line.command);
+        })
     })
 }
 
 pub(crate) fn remove_region(options: &RemoveRegionArgs) -> CliResult {
-    with_admin(&options.report.reach, |admin| async move {
+    options.report.run(async |admin| {
         let region = &options.region;
         let request = RemovalRequest {
             region: Some(region.clone()),
             force: options.force,
             ..RemovalRequest::default()
         };
-        let removal = begin(&admin, &request, options.confirm.yes).await?;
+        let removal = begin(admin, &request, options.confirm.yes).await?;
         // A new client also has the members that the response has just listed.
         let admin = super::admin_client(&options.report.reach).await?;
         let outcome = match wait_for_removal(&admin, &removal).await {
@@ -72,19 +71,20 @@ pub(crate) fn remove_region(options: &RemoveRegionArgs) -> CliResult {
             }
             Err(failure) => return Err(failure),
         };
-        if options.report.json {
-            return print_json(&removal);
-        }
-        out::line(outcome);
-        if options.force {
-            out::line(
-                "Stored objects that could not move are given up. `portolan budgets leases` lists any reserved credit.",
-            );
-        }
-        for model in &removal.models {
-            out::line(format_args!("Model {model} still lists replicas in {region}, which get no requests."));
-        }
-        Ok(())
+        out::report(options.report.json, &removal, || {
+            out::line(outcome);
+            if options.force {
+                out::line(
+                    "Stored objects that could not move are given up. \
+                                    `portolan budgets leases` lists any reserved credit.",
+                );
+            }
+            for model in &removal.models {
+                out::line(format_args!(
+                    "Model {model} still lists replicas in {region}, which get no requests."
+                ));
+            }
+        })
     })
 }
 
@@ -142,8 +142,7 @@ async fn wait_for_removal(admin: &AdminClient, removal: &RemovalResponse) -> Cli
 pub fn recover(options: &RecoverArgs) -> CliResult {
     let hint = "start a surviving machine as usual, which needs no majority, and repeat this there; if no member \
                 survives, use `portolan backup restore`";
-    with_admin(&options.report.reach, |admin| async move { recover_at(&admin, options).await })
-        .map_err(if_unreachable(hint))
+    options.report.run(async |admin| recover_at(admin, options).await).map_err(if_unreachable(hint))
 }
 
 async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
@@ -173,15 +172,13 @@ async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
     if !options.dry_run {
         wait_for_reports(admin).await?;
     }
-    if options.report.json {
-        return print_json(&response);
-    }
-    out::line(if options.dry_run {
-        "Nothing was changed."
-    } else {
-        "Central has recovered. Add machines with `portolan regions add REGION`, and take a backup."
-    });
-    Ok(())
+    out::report(options.report.json, &response, || {
+        out::line(if options.dry_run {
+            "Nothing was changed."
+        } else {
+            "Central has recovered. Add machines with `portolan regions add REGION`, and take a backup."
+        })
+    })
 }
 
 fn consequences(response: &RecoveryResponse) -> Vec<String> {

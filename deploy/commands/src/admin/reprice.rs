@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use base::Unit;
 use central_api::{RepriceRequest, RepriceResponse, routes};
 
-use super::status::amount;
+use super::status::dollars;
 use super::usage::signed_dollars;
-use super::with_admin;
 use crate::args::RepriceArgs;
 use crate::bills::as_rfc3339;
 use crate::confirm::{confirm, will_ask};
@@ -27,8 +25,8 @@ pub fn run(options: &RepriceArgs) -> CliResult {
         reason: options.reason.clone().unwrap_or_default(),
         dry_run: options.dry_run,
     };
-    with_admin(&options.report.reach, |admin| async move {
-        let admin = admin.with_timeout(TIMEOUT);
+    options.report.run(async |admin| {
+        admin.set_timeout(TIMEOUT);
         if !request.dry_run && will_ask(options.confirm.yes) {
             let preview = admin
                 .send(routes::REPRICE_USAGE, &RepriceRequest { dry_run: true, ..request.clone() })
@@ -39,21 +37,18 @@ pub fn run(options: &RepriceArgs) -> CliResult {
             }
         }
         let response = admin.send(routes::REPRICE_USAGE, &request).await?;
-        if options.report.json {
-            return super::print_json(&response);
-        }
-        describe(&response).iter().for_each(out::line);
-        out::line(
-            response
-                .decision
-                .map_or_else(|| "nothing was changed".to_owned(), |id| format!("repriced (decision {id})")),
-        );
-        Ok(())
+        out::report(options.report.json, &response, || {
+            describe(&response).iter().for_each(out::line);
+            match &response.decision {
+                Some(id) => out::line(format_args!("repriced (decision {id})")),
+                None => out::line("nothing was changed"),
+            }
+        })
     })
 }
 
 fn describe(response: &RepriceResponse) -> Vec<String> {
-    let before = amount(Unit::NanoUsd, response.cost_before.0.into());
+    let before = dollars(response.cost_before);
     let difference = signed_dollars(response.difference);
     let mut lines =
         vec![format!("requests whose cost changes: {}; {before} changes by {difference}", response.requests)];

@@ -8,7 +8,6 @@ use telemetry::record::GuardrailRecord;
 
 use super::status::amount;
 use super::usage::QueryString;
-use super::{print_json, with_admin};
 use crate::args::requests::SearchArgs;
 use crate::bills::as_rfc3339;
 use crate::client::AdminClient;
@@ -19,7 +18,7 @@ use crate::out::{self, Table, utc};
 const MAX_PAGES: usize = 100;
 
 pub fn list(options: &SearchArgs) -> CliResult {
-    with_admin(&options.report.reach, |admin| async move { search(&admin, options).await })
+    options.report.run(async |admin| search(admin, options).await)
 }
 
 /// Fetches pages until `--limit` requests are found. Central ends a page early after a long scan.
@@ -59,31 +58,29 @@ async fn search(admin: &AdminClient, options: &SearchArgs) -> CliResult {
         out::stderr_line(format_args!("warning: {notice}"));
     }
     warn_of_gaps(&found.unresponsive, &found.withheld);
-    if options.report.json {
-        return print_json(&found);
-    }
-    match found.requests.is_empty() {
-        true => out::line("no requests"),
-        false => requests_table(&found.requests).print(0),
-    }
-    if found.next.is_some() {
-        out::stderr_line(match found.requests.len() < usize::from(options.limit) {
-            true => "hint: the search stopped before --since; add terms, or give an earlier --until",
-            false => "hint: more requests match; raise --limit or narrow the search",
-        });
-    }
-    if found.requests.iter().any(|row| row.weight > 1) {
-        out::stderr_line("hint: edges sampled some of these requests, so similar ones may be missing");
-    }
-    if let Some(from) = found.kept_from {
-        let state = if found.notice.is_some() {
-            "are missing, because the receipts were not searched"
-        } else {
-            "are no longer kept"
-        };
-        out::stderr_line(format_args!("hint: some requests from before {} {state}", utc(from.as_millis())));
-    }
-    Ok(())
+    out::report(options.report.json, &found, || {
+        match found.requests.is_empty() {
+            true => out::line("no requests"),
+            false => requests_table(&found.requests).print(0),
+        }
+        if found.next.is_some() {
+            out::stderr_line(match found.requests.len() < usize::from(options.limit) {
+                true => "hint: the search stopped before --since; add terms, or give an earlier --until",
+                false => "hint: more requests match; raise --limit or narrow the search",
+            });
+        }
+        if found.requests.iter().any(|row| row.weight > 1) {
+            out::stderr_line("hint: edges sampled some of these requests, so similar ones may be missing");
+        }
+        if let Some(from) = found.kept_from {
+            let state = if found.notice.is_some() {
+                "are missing, because the receipts were not searched"
+            } else {
+                "are no longer kept"
+            };
+            out::stderr_line(format_args!("hint: some requests from before {} {state}", utc(from)));
+        }
+    })
 }
 
 /// Names the nodes whose records are missing from a result.
@@ -99,31 +96,25 @@ pub(crate) fn warn_of_gaps(unresponsive: &[Name], withheld: &[WithheldRequests])
 }
 
 fn requests_table(rows: &[RequestRow]) -> Table {
-    let heading =
-        ["ended", "request", "edge", "tenant", "key", "model", "status", "code", "attempts", "total", "cost"];
-    let mut table = Table::new(&heading).text_columns(8);
-    for row in rows {
-        table.row(vec![
-            utc(row.ended.as_millis()),
-            row.request.clone(),
-            row.edge.to_string(),
-            text(row.tenant.as_ref()),
-            text(row.key.as_ref()),
-            text(row.model.as_ref().or(row.requested_model.as_ref())),
-            text(row.status),
-            text(row.code.as_ref()),
-            row.attempts.to_string(),
-            text(row.total_us.map(millis)),
-            text(row.cost),
-        ]);
-    }
-    table
+    Table::of(rows)
+        .column("ended", |row| utc(row.ended))
+        .column("request", |row| &row.request)
+        .column("edge", |row| &row.edge)
+        .column("tenant", |row| text(row.tenant.as_ref()))
+        .column("key", |row| text(row.key.as_ref()))
+        .column("model", |row| text(row.model.as_ref().or(row.requested_model.as_ref())))
+        .column("status", |row| text(row.status))
+        .column("code", |row| text(row.code.as_ref()))
+        .column("attempts", |row| &row.attempts)
+        .column("total", |row| text(row.total_us.map(millis)))
+        .column("cost", |row| text(row.cost))
+        .build()
 }
 
 pub(crate) fn print_timeline(row: &RequestRow, timeline: &RequestTimeline) {
     out::raw(&stages_text(row, timeline));
     for hold in &timeline.holds {
-        let [held, charged] = [hold.held, hold.charged].map(|value| amount(hold.unit, value.0.into()));
+        let [held, charged] = [hold.held, hold.charged].map(|value| amount(hold.unit, value));
         out::line(format_args!("budget {}: reserved {held}, charged {charged}", hold.budget));
     }
     timeline.budget_notices.iter().for_each(|notice| out::line(format_args!("budget {notice}")));
@@ -145,7 +136,7 @@ fn stages_text(row: &RequestRow, timeline: &RequestTimeline) -> String {
 }
 
 fn stages_table(row: &RequestRow, timeline: &RequestTimeline) -> Table {
-    let mut table = Table::new(&["stage", "result", "start", "duration"]).text_columns(2);
+    let mut table = Table::new(&["stage", "result", "start", "duration"]);
     let mut add = |stage: String, result: String, (start, end): (Option<u64>, Option<u64>)| {
         if let Some((start, end)) = start.zip(end) {
             table.row(vec![stage, result, millis(start), millis(end.saturating_sub(start))]);

@@ -8,7 +8,6 @@ use central_core::rollouts::RolloutPhase;
 use runtime::Host;
 use serde::Serialize;
 
-use super::{print_json, with_admin};
 use crate::args::ReportArgs;
 use crate::args::rollout::{NamedRollout, RolloutCommand, StartRolloutArgs};
 use crate::client::AdminClient;
@@ -22,7 +21,7 @@ pub fn run(command: RolloutCommand) -> CliResult {
         RolloutCommand::Start(options) => start(*options),
         RolloutCommand::List(report) | RolloutCommand::Status { name: None, report, .. } => list(&report),
         RolloutCommand::Status { name: Some(name), wait, report } => {
-            with_admin(&report.reach, |admin| async move { status(&admin, &name, wait, report.json).await })
+            report.run(async |admin| status(admin, &name, wait, report.json).await)
         }
         RolloutCommand::Set { rollout, share } => {
             change(&rollout, routes::SET_ROLLOUT_SHARE, &RolloutShareRequest { share })
@@ -61,38 +60,27 @@ fn change<Q: Serialize + Sync>(
     body: &Q,
 ) -> CliResult {
     let NamedRollout { name, report } = rollout;
-    with_admin(
-        &report.reach,
-        |admin| async move { show(&admin.send(route.at(name), body).await?, report.json) },
-    )
+    report.run(async |admin| show(&admin.send(route.at(name), body).await?, report.json))
 }
 
 fn list(report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let found = admin.call(routes::LIST_ROLLOUTS).await?;
-        if report.json {
-            return print_json(&found);
-        }
-        let heading = ["ROLLOUT", "PHASE", "SHARE", "BASELINE", "CANARY", "ON", "SINCE", "NOTE"];
-        let mut table = Table::new(&heading).text_columns(heading.len());
-        for rollout in found.rollouts {
-            table.row(vec![
-                rollout.name.to_string(),
-                rollout.phase.as_str().to_owned(),
-                format!("{} %", rollout.share),
-                rollout.baseline.to_string(),
-                rollout.canary.to_string(),
-                rollout.on.map_or_else(|| "-".to_owned(), |scope| scope.to_string()),
-                utc(rollout.since.as_millis()),
-                rollout.next.unwrap_or(rollout.note),
-            ]);
-        }
-        if table.is_empty() {
-            out::line("no rollouts; `portolan routes rollout start` begins one");
-        } else {
-            table.print(0);
-        }
-        Ok(())
+        out::report(report.json, &found, || {
+            Table::of(&found.rollouts)
+                .column("ROLLOUT", |rollout| &rollout.name)
+                .column("PHASE", |rollout| rollout.phase.as_str())
+                .column("SHARE", |rollout| format!("{} %", rollout.share))
+                .column("BASELINE", |rollout| &rollout.baseline)
+                .column("CANARY", |rollout| &rollout.canary)
+                .column("ON", |rollout| {
+                    rollout.on.as_ref().map_or_else(|| "-".to_owned(), |scope| scope.to_string())
+                })
+                .column("SINCE", |rollout| utc(rollout.since))
+                .column("NOTE", |rollout| rollout.next.as_ref().unwrap_or(&rollout.note))
+                .build()
+                .print_or("no rollouts; `portolan routes rollout start` begins one")
+        })
     })
 }
 
@@ -121,19 +109,17 @@ async fn status(admin: &AdminClient, name: &Name, wait_s: Option<u64>, json: boo
 }
 
 fn show(rollout: &RolloutStatus, json: bool) -> CliResult {
-    if json {
-        return print_json(rollout);
-    }
-    summary(rollout).into_iter().for_each(out::line);
-    let checks = checks(rollout);
-    if !checks.is_empty() {
-        out::line(format!(
-            "\nlast step: {} users of the baseline, {} of the canary",
-            rollout.baseline_users, rollout.canary_users
-        ));
-        checks.print(0);
-    }
-    Ok(())
+    out::report(json, rollout, || {
+        summary(rollout).into_iter().for_each(out::line);
+        let checks = checks(rollout);
+        if !checks.is_empty() {
+            out::line(format!(
+                "\nlast step: {} users of the baseline, {} of the canary",
+                rollout.baseline_users, rollout.canary_users
+            ));
+            checks.print(0);
+        }
+    })
 }
 
 fn summary(rollout: &RolloutStatus) -> Vec<String> {
@@ -147,7 +133,7 @@ fn summary(rollout: &RolloutStatus) -> Vec<String> {
         format!("rollout {name} is {}: {canary} in place of {baseline}{place}", rollout.phase.as_str()),
         format!("share: {share} %{also}"),
         format!("steps: {} %, at least {} s each", steps.join(", "), rollout.dwell_s),
-        format!("last:  {note} ({by}, {})", utc(rollout.since.as_millis())),
+        format!("last:  {note} ({by}, {})", utc(rollout.since)),
     ];
     lines.into_iter().chain(rollout.next.iter().map(|next| format!("next:  {next}"))).collect()
 }
@@ -158,15 +144,13 @@ fn checks(rollout: &RolloutStatus) -> Table {
         0 => "-".to_owned(),
         _ => format!("{events} of {calls} ({:.1} %)", events as f64 * 100.0 / calls as f64),
     };
-    let mut table = Table::new(&["CHECK", "BASELINE", "CANARY", "EVIDENCE", "ABORTS AT"]);
-    for row in rollout.checks.iter().filter(|row| row.baseline_calls > 0 || row.canary_calls > 0) {
-        table.row(vec![
-            row.check.as_str().to_owned(),
-            rate(row.baseline_events, row.baseline_calls),
-            rate(row.canary_events, row.canary_calls),
-            if row.evidence < 1e5 { format!("{:.2}", row.evidence) } else { format!("{:.0e}", row.evidence) },
-            row.limit.map_or_else(|| "never".to_owned(), |limit| limit.to_string()),
-        ]);
-    }
-    table
+    Table::of(rollout.checks.iter().filter(|row| row.baseline_calls > 0 || row.canary_calls > 0))
+        .column("CHECK", |row| row.check.as_str())
+        .column("BASELINE", |row| rate(row.baseline_events, row.baseline_calls))
+        .column("CANARY", |row| rate(row.canary_events, row.canary_calls))
+        .column("EVIDENCE", |row| {
+            if row.evidence < 1e5 { format!("{:.2}", row.evidence) } else { format!("{:.0e}", row.evidence) }
+        })
+        .column("ABORTS AT", |row| row.limit.map_or_else(|| "never".to_owned(), |limit| limit.to_string()))
+        .build()
 }

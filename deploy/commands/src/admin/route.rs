@@ -25,7 +25,7 @@ pub fn run(arguments: RouteExplainArgs) -> CliResult {
     let RouteExplainArgs { model, key, body, path, headers, region, edge, country, at, report } = arguments;
     let body = body.as_deref().map(read_body).transpose()?;
     let request = RouteExplainRequest { model, key, edge, region, path, headers, body, country, at };
-    super::with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let answer: serde_json::Value = admin.send(routes::EXPLAIN_ROUTE, &request).await?;
         if report.json {
             out::json(&answer);
@@ -107,18 +107,14 @@ fn place(choice: &PathChoice) -> String {
 fn candidates(decision: &Decision) -> Table {
     let mut reports: Vec<_> = decision.candidates.iter().collect();
     reports.sort_by_key(|report| report.rank.unwrap_or(usize::MAX));
-    let mut table = Table::new(&["RANK", "MODEL", "GROUP", "SCORE", "WHY"]);
     let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
-    for report in reports {
-        table.row(vec![
-            or_dash(report.rank.map(|rank| rank.to_string())),
-            report.model.clone(),
-            or_dash(report.group.clone()),
-            or_dash(report.score.map(|score| format!("{score:.3}"))),
-            or_dash(Some(remarks(report)).filter(|remarks| !remarks.is_empty())),
-        ]);
-    }
-    table
+    Table::of(reports)
+        .column("RANK", |report| or_dash(report.rank.map(|rank| rank.to_string())))
+        .column("MODEL", |report| &report.model)
+        .column("GROUP", |report| or_dash(report.group.clone()))
+        .column("SCORE", |report| or_dash(report.score.map(|score| format!("{score:.3}"))))
+        .column("WHY", |report| or_dash(Some(remarks(report)).filter(|remarks| !remarks.is_empty())))
+        .build()
 }
 
 fn remarks(report: &CandidateReport) -> String {
@@ -132,9 +128,11 @@ fn remarks(report: &CandidateReport) -> String {
 }
 
 fn budgets(reports: &[BudgetReport]) -> Table {
-    let mut table = Table::new(&["BUDGET", "HOLD", "FREE AT EDGE", "DECISION"]);
-    for report in reports {
-        let decision = match report.lease {
+    Table::of(reports)
+        .column("BUDGET", |report| &report.budget)
+        .column("HOLD", |report| report.unit.show(report.hold))
+        .column("FREE AT EDGE", |report| report.unit.show(report.free.unwrap_or_default()))
+        .column("DECISION", |report| match report.lease {
             LeaseDecision::Held => "would hold from the edge's credit".to_owned(),
             LeaseDecision::Waited => "would wait for credit from central".to_owned(),
             LeaseDecision::Overdraft => "is soft, and would admit without credit".to_owned(),
@@ -142,12 +140,8 @@ fn budgets(reports: &[BudgetReport]) -> Table {
                 format!("would refuse: {}", report.detail.as_deref().unwrap_or_default())
             }
             LeaseDecision::NotHeld => "would hold nothing".to_owned(),
-        };
-        let hold = report.unit.show(report.hold);
-        let free = report.unit.show(report.free.unwrap_or_default());
-        table.row(vec![report.budget.clone(), hold, free, decision]);
-    }
-    table
+        })
+        .build()
 }
 
 #[cfg(test)]

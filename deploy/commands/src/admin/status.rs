@@ -7,6 +7,7 @@ mod verification;
 
 use std::collections::BTreeMap;
 
+use base::{Amount, NanoUsd};
 use base::{Name, Unit, WindowId};
 use central_api::{
     AttentionItem, BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, SiteRow, StatusResponse, routes,
@@ -130,64 +131,55 @@ fn section(name: &str, table: &Table) {
 }
 
 pub(crate) fn members_table(members: &[MemberRow], leader: Option<&Name>) -> Table {
-    let heading = ["id", "node", "region", "address", "role", "reachable", "epoch", "applied", "edges"];
-    let mut table = Table::new(&heading);
-    for member in members {
-        let role = match (Some(&member.name) == leader, member.voter) {
+    Table::of(members)
+        .column("id", |member| &member.id)
+        .column("node", |member| &member.name)
+        .column("region", |member| &member.region)
+        .column("address", |member| &member.mesh)
+        .column("role", |member| match (Some(&member.name) == leader, member.voter) {
             (true, _voter) => "leader",
             (false, true) => "voter",
             (false, false) => "learner",
-        };
-        table.row(vec![
-            member.id.to_string(),
-            member.name.to_string(),
-            member.region.to_string(),
-            member.mesh.to_string(),
-            role.to_owned(),
-            yes_no(member.reachable),
-            or_dash(member.epoch),
-            or_dash(member.applied),
-            or_dash(member.sessions),
-        ]);
-    }
-    table
+        })
+        .column("reachable", |member| yes_no(member.reachable))
+        .column("epoch", |member| or_dash(member.epoch))
+        .column("applied", |member| or_dash(member.applied))
+        .column("edges", |member| or_dash(member.sessions))
+        .build()
 }
 
 fn edges_table(edges: &[EdgeRow], sites: &BTreeMap<SiteName, SiteRow>) -> Table {
-    let heading = ["node", "region", "address", "state", "attached to", "epoch", "requests", "build"];
-    let mut table = Table::new(&heading);
-    for edge in edges {
-        // An edge serves and reports without a session, as when central has no majority.
-        let is_reporting = sites.values().any(|row| row.edges.contains(&edge.name));
-        let state = match (edge.left, &edge.attached_to, edge.draining) {
-            (true, _attached, _draining) => "left",
-            (false, None, _draining) if edge.expired => "expired",
-            (false, None, _draining) if is_reporting => "running",
-            (false, None, _draining) => "unavailable",
-            (false, Some(_central), true) => "draining",
-            (false, Some(_central), false) => "serving",
-        };
-        table.row(vec![
-            edge.name.to_string(),
-            edge.region.to_string(),
-            edge.mesh.to_string(),
-            state.to_owned(),
-            or_dash(edge.attached_to.as_ref()),
-            or_dash(edge.epoch),
-            or_dash(edge.in_flight),
-            edge.build.clone(),
-        ]);
-    }
-    table
+    Table::of(edges)
+        .column("node", |edge| &edge.name)
+        .column("region", |edge| &edge.region)
+        .column("address", |edge| &edge.mesh)
+        .column("state", |edge| {
+            // An edge serves and reports without a session, as when central has no majority.
+            let is_reporting = sites.values().any(|row| row.edges.contains(&edge.name));
+            match (edge.left, &edge.attached_to, edge.draining) {
+                (true, _attached, _draining) => "left",
+                (false, None, _draining) if edge.expired => "expired",
+                (false, None, _draining) if is_reporting => "running",
+                (false, None, _draining) => "unavailable",
+                (false, Some(_central), true) => "draining",
+                (false, Some(_central), false) => "serving",
+            }
+        })
+        .column("attached to", |edge| or_dash(edge.attached_to.as_ref()))
+        .column("epoch", |edge| or_dash(edge.epoch))
+        .column("requests", |edge| or_dash(edge.in_flight))
+        .column("build", |edge| &edge.build)
+        .build()
 }
 
 fn tokenizers_table(edges: &[EdgeRow]) -> Table {
-    let mut table = Table::new(&["tokenizer", "edge", "error", "hint"]);
     let missing = edges.iter().flat_map(|edge| edge.missing_tokenizers.iter().map(move |of| (edge, of)));
-    for (edge, of) in missing {
-        table.row(vec![of.name.clone(), edge.name.to_string(), of.why.clone(), of.mend.clone()]);
-    }
-    table
+    Table::of(missing)
+        .column("tokenizer", |(_, of)| &of.name)
+        .column("edge", |(edge, _)| &edge.name)
+        .column("error", |(_, of)| &of.why)
+        .column("hint", |(_, of)| &of.mend)
+        .build()
 }
 
 /// Round-trip times, with one row per measuring node and one column per peer.
@@ -213,64 +205,51 @@ fn links_table(status: &StatusResponse) -> Table {
 }
 
 fn models_table(models: &[ModelRow]) -> Table {
-    let mut table = Table::new(&["model", "replicas", "provider", "context", "priced"]);
-    for model in models {
-        let replicas = model.replicas.iter().map(|(region, count)| format!("{region} {count}"));
-        let replicas =
-            replicas.chain((model.placed && model.replicas.is_empty()).then(|| "0 (placed)".to_owned()));
-        table.row(vec![
-            model.name.to_string(),
-            replicas.collect::<Vec<_>>().join(", "),
-            or_dash(model.provider.as_ref()),
-            or_dash(model.context.map(|tokens| tokens.0)),
-            yes_no(model.priced),
-        ]);
-    }
-    table
+    Table::of(models)
+        .column("model", |model| &model.name)
+        .column("replicas", |model| {
+            let replicas = model.replicas.iter().map(|(region, count)| format!("{region} {count}"));
+            let replicas =
+                replicas.chain((model.placed && model.replicas.is_empty()).then(|| "0 (placed)".to_owned()));
+            replicas.collect::<Vec<_>>().join(", ")
+        })
+        .column("provider", |model| or_dash(model.provider.as_ref()))
+        .column("context", |model| or_dash(model.context.map(|tokens| tokens.0)))
+        .column("priced", |model| yes_no(model.priced))
+        .build()
 }
 
 /// One row per key and central node: each node knows a key's state only from its own calls.
 fn keys_table(keys: &[KeyRow], open: &[AttentionItem]) -> Table {
-    let mut table = Table::new(&["provider", "key", "node", "weight", "requests", "state"]);
     let mut rows: Vec<_> = keys.iter().collect();
     rows.sort_by_key(|row| (&row.provider, &row.key, &row.node));
-    for row in rows {
-        let is_failing =
-            row.suspended_ms.or(row.paced_ms).is_none() && problems::is_failing(open, &row.provider);
-        table.row(vec![
-            row.provider.to_string(),
-            row.key.to_string(),
-            row.node.to_string(),
-            row.weight.to_string(),
-            row.outstanding.to_string(),
-            if is_failing {
-                "failing".to_owned()
-            } else {
-                key_state(row.suspended_ms, row.paced_ms, "paced")
-            },
-        ]);
-    }
-    table
+    Table::of(rows)
+        .column("provider", |row| &row.provider)
+        .column("key", |row| &row.key)
+        .column("node", |row| &row.node)
+        .column("weight", |row| &row.weight)
+        .column("requests", |row| &row.outstanding)
+        .column("state", |row| {
+            let is_failing =
+                row.suspended_ms.or(row.paced_ms).is_none() && problems::is_failing(open, &row.provider);
+            if is_failing { "failing".to_owned() } else { key_state(row.suspended_ms, row.paced_ms, "paced") }
+        })
+        .build()
 }
 
 /// Per-model state of provider keys: suspension for that model, and remaining rate limits.
 fn key_models_table(keys: &[KeyRow]) -> Table {
-    let heading = ["provider", "key", "node", "model", "requests left", "tokens left", "state"];
-    let mut table = Table::new(&heading);
     let mut rows: Vec<_> = keys.iter().flat_map(|key| key.models.iter().map(move |of| (key, of))).collect();
     rows.sort_by_key(|(key, of)| (&key.provider, &key.key, &of.model, &key.node));
-    for (key, of) in rows {
-        table.row(vec![
-            key.provider.to_string(),
-            key.key.to_string(),
-            key.node.to_string(),
-            of.model.to_string(),
-            or_dash(of.requests_left),
-            or_dash(of.tokens_left),
-            key_state(of.suspended_ms, of.spent_ms, "rate limited"),
-        ]);
-    }
-    table
+    Table::of(rows)
+        .column("provider", |(key, _)| &key.provider)
+        .column("key", |(key, _)| &key.key)
+        .column("node", |(key, _)| &key.node)
+        .column("model", |(_, of)| &of.model)
+        .column("requests left", |(_, of)| or_dash(of.requests_left))
+        .column("tokens left", |(_, of)| or_dash(of.tokens_left))
+        .column("state", |(_, of)| key_state(of.suspended_ms, of.spent_ms, "rate limited"))
+        .build()
 }
 
 fn key_state(suspended_ms: Option<u64>, waits_ms: Option<u64>, label: &str) -> String {
@@ -292,34 +271,44 @@ fn window_name(window: wire::catalog::Window) -> String {
 }
 
 fn budgets_table(budgets: &[BudgetRow]) -> Table {
-    let heading = ["budget", "scope", "window", "limit", "spent", "at edges", "remaining", "reserved"];
-    let mut table = Table::new(&heading);
-    for budget in budgets {
-        let of = |value: base::Amount| rounded_amount(budget.unit, value.0.into());
-        table.row(vec![
-            budget.name.to_string(),
-            budget.scope.clone(),
-            window_name(budget.window),
-            budget.total_limit.map_or_else(|| of(budget.limit), |total| format!("{} in all", of(total))),
-            of(budget.spent),
-            of(budget.held.saturating_sub(budget.reserved)),
-            of(budget.unspent.unwrap_or(budget.left)),
-            of(budget.reserved),
-        ]);
-    }
-    table
+    Table::of(budgets)
+        .column("budget", |budget| &budget.name)
+        .column("scope", |budget| &budget.scope)
+        .column("window", |budget| window_name(budget.window))
+        .column("limit", |budget| {
+            budget.total_limit.map_or_else(
+                || rounded_amount(budget.unit, budget.limit),
+                |total| format!("{} in all", rounded_amount(budget.unit, total)),
+            )
+        })
+        .column("spent", |budget| rounded_amount(budget.unit, budget.spent))
+        .column("at edges", |budget| rounded_amount(budget.unit, budget.held.saturating_sub(budget.reserved)))
+        .column("remaining", |budget| rounded_amount(budget.unit, budget.unspent.unwrap_or(budget.left)))
+        .column("reserved", |budget| rounded_amount(budget.unit, budget.reserved))
+        .build()
 }
 
 /// Formats an amount. Money is rounded to cents, or to two digits below ten cents.
-fn rounded_amount(unit: Unit, value: u128) -> String {
+fn rounded_amount(unit: Unit, value: Amount) -> String {
+    let value = u128::from(value.0);
     const CENT_EXPONENT: u32 = 7;
     let exponent = value.checked_ilog10().unwrap_or(0).saturating_sub(1).min(CENT_EXPONENT);
     let step = if unit == Unit::NanoUsd { 10_u128.pow(exponent) } else { 1 };
-    amount(unit, (value + step / 2) / step * step)
+    wide_amount(unit, (value + step / 2) / step * step)
 }
 
 /// Formats an amount exactly, with its unit.
-pub fn amount(unit: Unit, value: u128) -> String {
+pub fn amount(unit: Unit, value: Amount) -> String {
+    wide_amount(unit, value.0.into())
+}
+
+/// Formats money exactly.
+pub fn dollars(value: NanoUsd) -> String {
+    wide_amount(Unit::NanoUsd, value.0.into())
+}
+
+/// As [`amount`], for a sum of amounts.
+pub fn wide_amount(unit: Unit, value: u128) -> String {
     match unit {
         Unit::NanoUsd => {
             let nano = format!("{:09}", value % 1_000_000_000);
@@ -335,7 +324,11 @@ pub fn amount(unit: Unit, value: u128) -> String {
 
 /// Formats a budget window by its start time.
 pub fn window(window: WindowId) -> String {
-    if window.0 == 0 { "total".to_owned() } else { format!("from {}", utc(window.0)) }
+    if window.0 == 0 {
+        "total".to_owned()
+    } else {
+        format!("from {}", utc(base::WallMs::from_millis(window.0)))
+    }
 }
 
 pub(crate) fn yes_no(value: bool) -> String {
@@ -352,10 +345,10 @@ mod tests {
 
     #[test]
     fn amounts_are_exact() {
-        assert_eq!(amount(Unit::NanoUsd, 1_000_000_000), "$1.00");
-        assert_eq!(amount(Unit::NanoUsd, 12_500_000_001), "$12.500000001");
-        assert_eq!(amount(Unit::NanoUsd, 0), "$0.00");
-        assert_eq!(amount(Unit::Tokens, 7), "7 tokens");
+        assert_eq!(wide_amount(Unit::NanoUsd, 1_000_000_000), "$1.00");
+        assert_eq!(wide_amount(Unit::NanoUsd, 12_500_000_001), "$12.500000001");
+        assert_eq!(wide_amount(Unit::NanoUsd, 0), "$0.00");
+        assert_eq!(wide_amount(Unit::Tokens, 7), "7 tokens");
     }
 
     #[test]
@@ -373,7 +366,7 @@ mod tests {
 
     #[test]
     fn instants_are_dates_in_utc() {
-        assert_eq!(utc(1_796_012_710_788), "2026-11-30 04:25:10Z");
+        assert_eq!(utc(base::WallMs::from_millis(1_796_012_710_788)), "2026-11-30 04:25:10Z");
         assert_eq!(window(WindowId(0)), "total");
     }
 }

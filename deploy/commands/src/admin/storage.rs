@@ -4,7 +4,6 @@ use base::disk::DiskOutlook;
 use base::{Name, WallMs};
 use central_api::{AcceptGapsRequest, GapRow, GapState, StorageResponse, routes};
 
-use super::{print_json, with_admin};
 use crate::args::storage::StorageCommand;
 use crate::client::AdminClient;
 use crate::confirm::confirm;
@@ -13,16 +12,12 @@ use crate::out::{self, Table, utc};
 
 pub fn run(command: &StorageCommand) -> CliResult {
     let (StorageCommand::Show(report) | StorageCommand::AcceptGaps { report, .. }) = command;
-    with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let mut storage = admin.call(routes::GET_STORAGE).await?;
         if let StorageCommand::AcceptGaps { confirm: ask, .. } = command {
-            storage = accept(&admin, storage, ask.yes).await?;
+            storage = accept(admin, storage, ask.yes).await?;
         }
-        if report.json {
-            return print_json(&storage);
-        }
-        print(&storage);
-        Ok(())
+        out::report(report.json, &storage, || print(&storage))
     })
 }
 
@@ -55,7 +50,7 @@ fn print(storage: &StorageResponse) {
         table.row(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect());
     };
     for member in &storage.members {
-        let from = member.receipts_from.map(|at| utc(at.as_millis()));
+        let from = member.receipts_from.map(utc);
         add(&member.name, member.disk, [member.stored_bytes.map(mib), member.limit_bytes.map(mib), from]);
     }
     for edge in &storage.edges {
@@ -79,9 +74,8 @@ fn print(storage: &StorageResponse) {
 
 /// Names a gap's entries, and its period as far as it is known.
 fn describe_gap(gap: &GapRow) -> String {
-    let time = |word: &str, at: Option<WallMs>| {
-        at.map(|at| format!(" {word} {}", utc(at.as_millis()))).unwrap_or_default()
-    };
+    let time =
+        |word: &str, at: Option<WallMs>| at.map(|at| format!(" {word} {}", utc(at))).unwrap_or_default();
     let since = time("from", gap.since);
     let until = time("until", gap.until);
     format!("the receipts{since}{until} (log entries {} to {})", gap.first_entry, gap.last_entry)

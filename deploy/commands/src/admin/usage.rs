@@ -1,10 +1,10 @@
 //! `portolan usage`: totals of calls, tokens and cost, optionally filtered and grouped.
 
-use base::{NanoUsd, Unit};
+use base::NanoUsd;
 use central_api::{UnknownFilter, UsageGroup, UsageReport, UsageRow, csv_dollars, routes};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::status::amount;
+use super::status::dollars;
 use crate::args::{OutputFormat, Usage, UsageFilterArgs};
 use crate::bills;
 use crate::client::AdminClient;
@@ -17,7 +17,7 @@ const CRASH: &str = "(crash charges)";
 /// The largest page that central nodes of every release accept. Without a limit, each node uses its own default.
 const MAX_PAGE_LIMIT: usize = 10_000;
 
-pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
+pub async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
     let mut query = QueryString::from_filter(&options.chosen);
     if !options.by.is_empty() {
         query.put("by", &options.by.join(","));
@@ -69,7 +69,7 @@ fn describe(report: &UsageReport, format: OutputFormat) {
         ));
     }
     if let Some(from) = report.kept_from {
-        let from = utc(from.as_millis());
+        let from = utc(from);
         out::stderr_line(format!(
             "these totals may be too low: they need usage from before {from}, which is no longer retained"
         ));
@@ -97,7 +97,7 @@ pub(crate) fn cost_cells(format: OutputFormat, cost: NanoUsd) -> Vec<String> {
     if format == OutputFormat::Csv {
         vec![cost.0.to_string(), settings::decimal::text(cost)]
     } else {
-        vec![amount(Unit::NanoUsd, cost.0.into())]
+        vec![dollars(cost)]
     }
 }
 
@@ -178,7 +178,7 @@ fn table(report: &UsageReport) -> out::Table {
 }
 
 pub(crate) fn signed_dollars(nanos: i64) -> String {
-    format!("{}{}", if nanos < 0 { "-" } else { "" }, amount(Unit::NanoUsd, nanos.unsigned_abs().into()))
+    format!("{}{}", if nanos < 0 { "-" } else { "" }, dollars(NanoUsd(nanos.unsigned_abs())))
 }
 
 async fn show_all_time(admin: &AdminClient, format: OutputFormat) -> CliResult {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use central_api::{MigrationState, UsageStoreResponse, routes};
 use runtime::Host;
 
-use super::{print_json, with_admin};
 use crate::args::usage_store::MigrationCommand;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -19,15 +18,15 @@ const MAX_IDLE_POLLS: u32 = 600;
 
 pub fn run(command: &MigrationCommand) -> CliResult {
     match command {
-        MigrationCommand::Status(report) => with_admin(&report.reach, |admin| async move {
-            print(&admin.call(routes::GET_USAGE_STORE).await?, report.json)
-        }),
-        MigrationCommand::Migrate(report) => {
-            with_admin(&report.reach, |admin| async move { print(&migrate(&admin).await?, report.json) })
+        MigrationCommand::Status(report) => {
+            report.run(async |admin| print(&admin.call(routes::GET_USAGE_STORE).await?, report.json))
         }
-        MigrationCommand::Cancel(report) => with_admin(&report.reach, |admin| async move {
-            print(&admin.call(routes::CANCEL_USAGE_MIGRATION).await?, report.json)
-        }),
+        MigrationCommand::Migrate(report) => {
+            report.run(async |admin| print(&migrate(admin).await?, report.json))
+        }
+        MigrationCommand::Cancel(report) => {
+            report.run(async |admin| print(&admin.call(routes::CANCEL_USAGE_MIGRATION).await?, report.json))
+        }
     }
 }
 
@@ -82,12 +81,10 @@ fn summary(store: &UsageStoreResponse) -> String {
 }
 
 fn print(store: &UsageStoreResponse, as_json: bool) -> CliResult {
-    if as_json {
-        return print_json(store);
-    }
-    out::line(summary(store));
-    if let Some(why) = &store.problem {
-        out::line(format_args!("problem: {why}"));
-    }
-    Ok(())
+    out::report(as_json, store, || {
+        out::line(summary(store));
+        if let Some(why) = &store.problem {
+            out::line(format_args!("problem: {why}"));
+        }
+    })
 }

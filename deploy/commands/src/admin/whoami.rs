@@ -7,13 +7,9 @@ use crate::failure::CliResult;
 use crate::out;
 
 pub fn whoami(report: &ReportArgs) -> CliResult {
-    super::with_admin(&report.reach, |admin| async move {
+    report.run(async |admin| {
         let me = admin.call(routes::GET_ME).await?;
-        if report.json {
-            return super::print_json(&me);
-        }
-        lines(&me).into_iter().for_each(out::line);
-        Ok(())
+        out::report(report.json, &me, || lines(&me).into_iter().for_each(out::line))
     })
 }
 

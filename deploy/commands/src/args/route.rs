@@ -4,8 +4,6 @@ use std::path::PathBuf;
 
 use base::{Name, RegionName, WallMs};
 use clap::Args;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::ReportArgs;
 
@@ -54,8 +52,5 @@ fn header(text: &str) -> Result<(String, String), &'static str> {
 }
 
 pub(super) fn timestamp(text: &str) -> Result<WallMs, &'static str> {
-    let parsed = OffsetDateTime::parse(text, &Rfc3339).ok();
-    let ms = parsed.and_then(|at| u64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok());
-    ms.map(WallMs::from_millis)
-        .ok_or("write a time from 1970 on with its offset, such as 2026-01-31T22:00:00Z")
+    WallMs::parse(text).ok_or("write a time from 1970 on with its offset, such as 2026-01-31T22:00:00Z")
 }

@@ -211,10 +211,10 @@ impl<'a> RowReader<'a> {
     }
 
     fn period(&self, text: &str) -> Result<i64, String> {
-        let at = times::instant(text, self.date_order)?;
+        let (at, offset) = times::instant(text, self.date_order)?;
         let granularity = self.header.granularity;
         // The lines of an export may cover minutes or hours. A day in another time zone is part of two periods.
-        if self.header.export.is_some() && at.offset().is_utc() {
+        if self.header.export.is_some() && offset.is_zero() {
             return Ok(granularity.containing(at));
         }
         granularity.starting_at(at).ok_or_else(|| granularity.not_a_start(text))

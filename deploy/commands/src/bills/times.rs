@@ -1,7 +1,8 @@
 //! Parses the times of a bill, and converts between times and periods.
 
-use time::format_description::well_known::Rfc3339;
-use time::{Date, Month, OffsetDateTime, Time, UtcOffset};
+use jiff::Timestamp;
+use jiff::civil::{Date, Time};
+use jiff::tz::Offset;
 
 const HOUR_S: i64 = 3_600;
 const DAY_S: i64 = 24 * HOUR_S;
@@ -58,18 +59,18 @@ impl Granularity {
     /// # Errors
     /// A message if the text is invalid or not the start of a period.
     pub(crate) fn parse(self, text: &str) -> Result<i64, String> {
-        self.starting_at(instant(text, None)?).ok_or_else(|| self.not_a_start(text))
+        self.starting_at(instant(text, None)?.0).ok_or_else(|| self.not_a_start(text))
     }
 
     /// The index of the period that starts at `at`.
-    pub(super) fn starting_at(self, at: OffsetDateTime) -> Option<i64> {
-        (at.nanosecond() == 0 && at.unix_timestamp().rem_euclid(self.seconds()) == 0)
+    pub(super) fn starting_at(self, at: Timestamp) -> Option<i64> {
+        (at.subsec_nanosecond() == 0 && at.as_second().rem_euclid(self.seconds()) == 0)
             .then(|| self.containing(at))
     }
 
     /// The index of the period that `at` is in.
-    pub(super) const fn containing(self, at: OffsetDateTime) -> i64 {
-        at.unix_timestamp().div_euclid(self.seconds())
+    pub(super) fn containing(self, at: Timestamp) -> i64 {
+        at.as_second().div_euclid(self.seconds())
     }
 
     pub(super) fn not_a_start(self, text: &str) -> String {
@@ -78,8 +79,8 @@ impl Granularity {
 
     /// Formats the start of a period in the form that [`Self::parse`] accepts.
     pub(crate) fn format(self, number: i64) -> String {
-        let start = OffsetDateTime::from_unix_timestamp(number.saturating_mul(self.seconds())).ok();
-        let text = start.and_then(|start| start.format(&Rfc3339).ok()).unwrap_or_else(|| number.to_string());
+        let start = Timestamp::from_second(number.saturating_mul(self.seconds()));
+        let text = start.map_or_else(|_range| number.to_string(), |start| start.to_string());
         match self {
             Self::Hour => text,
             Self::Day => text.split('T').next().unwrap_or_default().to_owned(),
@@ -88,7 +89,7 @@ impl Granularity {
 }
 
 /// Parses a date with an optional time of day, or Unix seconds. A time without an offset is in UTC.
-pub(super) fn instant(text: &str, order: Option<DateOrder>) -> Result<OffsetDateTime, String> {
+pub(super) fn instant(text: &str, order: Option<DateOrder>) -> Result<(Timestamp, Offset), String> {
     parse(text, order).ok_or_else(|| {
         let orders = [DateOrder::Mdy, DateOrder::Dmy];
         if orders.into_iter().any(|order| parse(text, Some(order)).is_some()) {
@@ -101,29 +102,32 @@ pub(super) fn instant(text: &str, order: Option<DateOrder>) -> Result<OffsetDate
     })
 }
 
-/// Rewrites a date with a time of day in RFC 3339. Any other text stays as it is.
+/// Rewrites a date with a time of day in RFC 3339 and UTC. Any other text stays as it is.
 pub(crate) fn as_rfc3339(text: &str) -> String {
     let at = parse(text, None).filter(|_at| text.contains(':'));
-    at.and_then(|at| at.format(&Rfc3339).ok()).unwrap_or_else(|| text.to_owned())
+    at.map_or_else(|| text.to_owned(), |(at, _offset)| at.to_string())
 }
 
-fn parse(text: &str, order: Option<DateOrder>) -> Option<OffsetDateTime> {
+fn parse(text: &str, order: Option<DateOrder>) -> Option<(Timestamp, Offset)> {
     let text = text.to_ascii_lowercase();
     if let Ok(unix) = text.trim_suffix(".0").parse::<i64>() {
         match unix {
-            1_000_000_000..10_000_000_000 => return OffsetDateTime::from_unix_timestamp(unix).ok(),
+            1_000_000_000..10_000_000_000 => return Some((Timestamp::from_second(unix).ok()?, Offset::UTC)),
             1_000_000_000_000..10_000_000_000_000 => {
-                return OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix) * 1_000_000).ok();
+                return Some((Timestamp::from_millisecond(unix).ok()?, Offset::UTC));
             }
             _other => {}
         }
     }
-    let Some((before, _after)) = text.split_once(':') else {
-        return Some(date(text.trim_end_matches('z'), order)?.midnight().assume_utc());
+    let (local, offset) = match text.split_once(':') {
+        None => (date(text.trim_end_matches('z'), order)?.into(), Offset::UTC),
+        Some((before, _after)) => {
+            let (day, clock) = text.split_at(before.trim_end_matches(|c: char| c.is_ascii_digit()).len());
+            let (clock, offset) = split_offset(clock)?;
+            (date(day.strip_suffix(['t', ' '])?, order)?.to_datetime(time_of_day(clock)?), offset)
+        }
     };
-    let (day, clock) = text.split_at(before.trim_end_matches(|c: char| c.is_ascii_digit()).len());
-    let (clock, offset) = split_offset(clock)?;
-    Some(date(day.strip_suffix(['t', ' '])?, order)?.with_time(time_of_day(clock)?).assume_offset(offset))
+    Some((offset.to_timestamp(local).ok()?, offset))
 }
 
 fn date(text: &str, order: Option<DateOrder>) -> Option<Date> {
@@ -139,38 +143,38 @@ fn date(text: &str, order: Option<DateOrder>) -> Option<Date> {
         _other => return None,
     };
     let year = match year.len() {
-        2 => 2000 + year.parse::<i32>().ok()?,
+        2 => 2000 + year.parse::<i16>().ok()?,
         4 => year.parse().ok()?,
         _other => return None,
     };
     let month = month_named(month).or_else(|| month.parse().ok())?;
-    Date::from_calendar_date(year, Month::try_from(month).ok()?, day.parse().ok()?).ok()
+    Date::new(year, month, day.parse().ok()?).ok()
 }
 
 /// The number of a month that is given by at least three letters of its English name.
-fn month_named(text: &str) -> Option<u8> {
+fn month_named(text: &str) -> Option<i8> {
     MONTHS
         .iter()
         .zip(1..)
         .find_map(|(name, number)| (text.len() >= 3 && name.starts_with(text)).then_some(number))
 }
 
-fn split_offset(clock: &str) -> Option<(&str, UtcOffset)> {
+fn split_offset(clock: &str) -> Option<(&str, Offset)> {
     let clock = clock.trim_end_matches("utc").trim_end_matches("gmt").trim_end_matches('z').trim_end();
-    let Some((time, offset)) = clock.split_once(['+', '-']) else { return Some((clock, UtcOffset::UTC)) };
+    let Some((time, offset)) = clock.split_once(['+', '-']) else { return Some((clock, Offset::UTC)) };
     let digits = offset.replace(':', "");
     let (hours, minutes) = digits.split_at_checked(2)?;
     let sign = if clock.contains('-') { -1 } else { 1 };
-    let part = |digits: &str| i8::try_from(digits.parse::<u8>().ok()?).ok().map(|number| sign * number);
+    let part = |digits: &str| digits.parse::<u8>().ok().filter(|number| *number < 60).map(i32::from);
     let minutes = if minutes.is_empty() { 0 } else { part(minutes)? };
-    Some((time.trim_end(), UtcOffset::from_hms(part(hours)?, minutes, 0).ok()?))
+    Some((time.trim_end(), Offset::from_seconds(sign * (part(hours)? * 3_600 + minutes * 60)).ok()?))
 }
 
 fn time_of_day(text: &str) -> Option<Time> {
     let twelve_hour = text.strip_suffix("am").zip(Some(0)).or_else(|| text.strip_suffix("pm").zip(Some(12)));
     let text = twelve_hour.map_or(text, |(text, _half)| text.trim_end());
     let (text, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let parts: Vec<u8> = text.split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
+    let parts: Vec<i8> = text.split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
     let (hour, minute, second) = match *parts.as_slice() {
         [hour, minute] => (hour, minute, 0),
         [hour, minute, second] => (hour, minute, second),
@@ -180,7 +184,7 @@ fn time_of_day(text: &str) -> Option<Time> {
         Some((_text, half)) => (1..=12).contains(&hour).then_some(hour % 12 + half)?,
         None => hour,
     };
-    Time::from_hms_nano(hour, minute, second, format!("{fraction:0<9}").get(..9)?.parse().ok()?).ok()
+    Time::new(hour, minute, second, format!("{fraction:0<9}").get(..9)?.parse().ok()?).ok()
 }
 
 #[cfg(test)]
@@ -215,7 +219,7 @@ mod tests {
     fn a_time_without_an_offset_is_in_utc() {
         let written =
             ["2026-06-02 10:00", "2026-06-02T10:00:00.25+02:00", "2026-06-02", "24h"].map(as_rfc3339);
-        assert_eq!(written, ["2026-06-02T10:00:00Z", "2026-06-02T10:00:00.25+02:00", "2026-06-02", "24h"]);
+        assert_eq!(written, ["2026-06-02T10:00:00Z", "2026-06-02T08:00:00.25Z", "2026-06-02", "24h"]);
     }
 
     #[test]

@@ -23,17 +23,15 @@ pub fn run(options: ContextArgs) -> CliResult {
         return Ok(());
     }
     let shown = |dir: &Option<PathBuf>| dir.as_ref().map(|dir| dir.display().to_string()).unwrap_or_default();
-    let mut table = out::Table::new(&["current", "name", "mesh", "admin", "credentials"]);
-    for (name, to) in &file.contexts {
-        let mark = if is_current(name) { "*" } else { "" };
-        table.row(vec![
-            mark.to_owned(),
-            name.clone(),
-            shown(&to.mesh),
-            to.admin.join(","),
-            if to.session.is_some() { "signed in".to_owned() } else { shown(&to.credentials) },
-        ]);
-    }
+    let table = out::Table::of(&file.contexts)
+        .column("current", |(name, _)| if is_current(name) { "*" } else { "" })
+        .column("name", |(name, _)| name)
+        .column("mesh", |(_, to)| shown(&to.mesh))
+        .column("admin", |(_, to)| to.admin.join(","))
+        .column("credentials", |(_, to)| {
+            if to.session.is_some() { "signed in".to_owned() } else { shown(&to.credentials) }
+        })
+        .build();
     if table.is_empty() {
         out::line("no contexts; create one with `portolan auth context add`");
         return Ok(());

@@ -4,7 +4,6 @@ use central_api::{ServerModelsRequest, routes};
 use serde_json::Value;
 
 use crate::admin::objects::cell;
-use crate::admin::with_admin;
 use crate::args::AdminArgs;
 use crate::failure::CliResult;
 use crate::out::{self, Table};
@@ -12,7 +11,7 @@ use crate::out::{self, Table};
 const COLUMNS: [&str; 5] = ["name", "operations", "context", "price.input", "price.output"];
 
 pub(super) fn run(source: &str, reach: &AdminArgs, as_json: bool) -> CliResult {
-    with_admin(reach, |admin| async move {
+    reach.run(async |admin| {
         let found: Value = if source.contains("://") {
             let request = ServerModelsRequest { url: source.to_owned(), preset: None, credential: None };
             admin.send(routes::LIST_SERVER_MODELS.returning(), &request).await?

@@ -6,7 +6,6 @@ use central_api::{CheckRow, VerifyRequest, VerifyResponse, routes, status_name};
 use settings::escape_controls;
 use wire::verification::CheckStatus;
 
-use crate::admin::with_admin;
 use crate::args::VerifyArgs;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::{self, style};
@@ -20,8 +19,9 @@ pub(super) fn run(arguments: &VerifyArgs, as_json: bool) -> CliResult {
         edge: arguments.edge.clone(),
         max_cost: arguments.max_cost,
     };
-    with_admin(&arguments.reach, |admin| async move {
-        let report: VerifyResponse = admin.with_timeout(TIMEOUT).send(routes::VERIFY_MODEL, &request).await?;
+    arguments.reach.run(async |admin| {
+        admin.set_timeout(TIMEOUT);
+        let report: VerifyResponse = admin.send(routes::VERIFY_MODEL, &request).await?;
         if as_json {
             out::json(&serde_json::to_value(&report).map_err(CliError::local)?);
         } else {

@@ -1,6 +1,6 @@
 //! Tables for terminals and as CSV. A cell is always shown as one line of inert text.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 use central_api::csv_cell;
 use settings::escape_controls;
@@ -15,7 +15,44 @@ pub struct Table {
     text_columns: usize,
 }
 
+/// A table whose columns are being declared. `R` is the subject of one row, usually a reference.
+#[derive(Debug)]
+#[must_use]
+pub struct TableBuilder<R> {
+    subjects: Vec<R>,
+    table: Table,
+}
+
+impl<R: Copy> TableBuilder<R> {
+    /// Appends a column, in which `cell` describes each row's subject.
+    pub fn column<D: Display>(mut self, heading: &str, cell: impl Fn(R) -> D) -> Self {
+        self.table.append_cell(0, &heading);
+        for (row, subject) in self.subjects.iter().enumerate() {
+            self.table.append_cell(row + 1, &cell(*subject));
+        }
+        self
+    }
+
+    pub fn build(self) -> Table {
+        self.table
+    }
+}
+
 impl Table {
+    /// Begins a table with one row for each of `subjects`.
+    pub fn of<R>(subjects: impl IntoIterator<Item = R>) -> TableBuilder<R> {
+        let subjects = Vec::from_iter(subjects);
+        let table = Self { rows: vec![Vec::new(); subjects.len() + 1], text_columns: 0 };
+        TableBuilder { subjects, table }
+    }
+
+    fn append_cell(&mut self, row: usize, cell: &dyn Display) {
+        if let Some(row) = self.rows.get_mut(row) {
+            row.push(escape_controls(&cell.to_string()).into_owned());
+        }
+    }
+
+    /// Begins a table that is filled row by row, for columns that depend on the data.
     pub fn new(heading: &[&str]) -> Self {
         let mut table = Self::default();
         table.row(heading.iter().map(|&cell| cell.to_owned()).collect());
@@ -64,6 +101,11 @@ impl Table {
         }
     }
 
+    /// Prints the table, or `message` if it has no rows.
+    pub fn print_or(&self, message: impl Display) {
+        if self.is_empty() { super::line(message) } else { self.print(0) }
+    }
+
     /// Formats the table with each line indented by `indent` spaces.
     pub fn text(&self, indent: usize) -> String {
         let mut widths = Vec::new();
@@ -109,6 +151,14 @@ mod tests {
         table.row(vec!["ap-southeast".to_owned(), "7 ms".to_owned()]);
         assert_eq!(table.text(1), " region        rtt\n eu            12 ms\n ap-southeast  7 ms\n");
         assert_eq!(table_of(&[&"x".repeat(70_000), "y"]).text(0).len(), 2 * 70_004);
+    }
+
+    #[test]
+    fn declared_columns_have_a_heading_and_an_escaped_cell_for_each_subject() {
+        let links = [("eu", 12), ("a\np", 7)];
+        let table = Table::of(links).column("region", |link| link.0).column("ms", |link| link.1).build();
+        assert_eq!(table.text(0), "region  ms\neu      12\na\\np    7\n");
+        assert!(Table::of(&links[..0]).column("region", |link| link.0).build().is_empty());
     }
 
     #[test]

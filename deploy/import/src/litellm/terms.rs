@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::WallMs;
 use commands::exact_json::{entries, items, nano, whole};
 use serde_json::{Map, Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::Conversion;
 use super::input::{given, is_off, is_unset};
@@ -255,17 +254,12 @@ impl TermsReader<'_> {
     }
 
     fn expiry(&self, terms: &mut AccessTerms, value: &Value) {
-        // The database's times are in UTC without saying so, and psql writes offsets in hours.
-        let parse = |text: &str| {
-            let text = text.trim().replacen(' ', "T", 1);
-            ["", "Z", ":00"]
-                .iter()
-                .find_map(|end| OffsetDateTime::parse(&format!("{text}{end}"), &Rfc3339).ok())
-        };
+        // The database's times are in UTC without saying so.
+        let parse =
+            |text: &str| WallMs::parse(text.trim()).or_else(|| WallMs::parse(&format!("{}Z", text.trim())));
         match value.as_str().and_then(parse).zip(parse(self.conversion.options.now)) {
             Some((end, now)) if end > now => {
-                let millis = u64::try_from(end.unix_timestamp()).unwrap_or_default().saturating_mul(1_000);
-                terms.expires = Some(commands::out::utc(millis).replace(' ', "T"));
+                terms.expires = Some(commands::out::utc(end).replace(' ', "T"));
                 self.conversion.grades.set(value, Exact, "");
             }
             Some(_past) => self.refuse(terms, value, "it has expired".to_owned()),

@@ -90,10 +90,10 @@ pub(super) fn load(options: &PricedModelArgs) -> Result<(Vec<SourceFile>, Vec<Co
     let mut models = Vec::new();
     if files.is_empty() {
         let slot = &mut models;
-        admin::with_admin(&options.report.reach, |admin| async move {
+        options.report.run(async |admin| {
             *slot = select(&admin.call(routes::GET_CATALOG).await?.catalog, &options.models)?;
             if slot.iter().any(ConfiguredModel::is_wildcard)
-                && let Err(failure) = read_entries(&admin, slot).await
+                && let Err(failure) = read_entries(admin, slot).await
             {
                 commands::out::stderr_line(format_args!(
                     "warning: wildcards are taken to have this release's prices: {}",

@@ -6,7 +6,7 @@ use central_core::yaml::{ResolvedSecrets, SourceFile};
 use commands::args::PricesUpdateArgs;
 use commands::exact_json::{items, text};
 use commands::failure::{CliError, CliResult, ExitReason};
-use commands::{admin, out, process, sources};
+use commands::{out, process, sources};
 use serde_json::{Value, json};
 
 use super::configured::{self, ConfiguredModel};
@@ -41,13 +41,13 @@ pub(super) fn run(options: &PricesUpdateArgs) -> CliResult {
 fn run_once(options: &PricesUpdateArgs) -> CliResult {
     let from = PriceSource::load_all(&options.from)?;
     let now = super::now();
-    admin::with_admin(&options.report.reach, |admin| async move {
+    options.report.run(async |admin| {
         let current = admin.call(routes::GET_CATALOG).await?;
         let models = if from.is_empty() {
             with_latest(items(current.catalog.get("models")), &options.models)?
         } else {
             let mut models = configured::select(&current.catalog, &options.models)?;
-            configured::read_entries(&admin, &mut models).await?;
+            configured::read_entries(admin, &mut models).await?;
             with_entries(models, &from, &now, options.allow_large_changes)?
         };
         let origin = from.iter().map(ToString::to_string).reduce(|all, one| format!("{all}, {one}"));

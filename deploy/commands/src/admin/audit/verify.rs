@@ -6,7 +6,6 @@ use central_api::routes;
 use central_core::audit::{AuditCheckpoint, AuditVerdict, AuditVerifier, AuditVerifyError};
 use runtime::{Host, OpenMode};
 
-use crate::admin::{print_json, with_admin};
 use crate::args::audit::VerifyAuditArgs;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out, process};
@@ -37,7 +36,7 @@ pub(super) fn run(options: &VerifyAuditArgs) -> CliResult {
                 lines.push(&bytes)?;
             }
         }),
-        None => with_admin(&options.report.reach, |admin| async move {
+        None => options.report.run(async |admin| {
             let mut body = admin.download(routes::EXPORT_AUDIT_LOG).await?;
             while let Some(bytes) = body.chunk().await? {
                 lines.push(&bytes)?;
@@ -115,22 +114,26 @@ fn show(verdict: &AuditVerdict, as_json: bool) -> CliResult {
             "warning: without --checkpoint, a log that was rewritten or restored as a whole goes unnoticed",
         );
     }
-    if as_json {
-        return print_json(verdict);
-    }
-    let AuditCheckpoint { mesh, size, time, key, .. } = &verdict.checkpoint;
-    out::line(format_args!("verified {size} audit records of mesh {mesh}, up to {}", out::utc(*time)));
-    if let Some(kept) = verdict.kept {
-        out::line(format_args!("  the first {kept} are those of the kept checkpoint"));
-    }
-    if verdict.pruned > 0 {
-        out::line(format_args!("  the oldest {} have expired, and their hashes were pruned", verdict.pruned));
-    }
-    if verdict.expired > 0 {
-        out::line(format_args!("  {} have expired, and are present as hashes", verdict.expired));
-    }
-    out::line(key.as_ref().map_or_else(|| "  not signed".to_owned(), |key| format!("  signed by {key}")));
-    Ok(())
+    out::report(as_json, verdict, || {
+        let AuditCheckpoint { mesh, size, time, key, .. } = &verdict.checkpoint;
+        out::line(format_args!(
+            "verified {size} audit records of mesh {mesh}, up to {}",
+            out::utc(base::WallMs::from_millis(*time))
+        ));
+        if let Some(kept) = verdict.kept {
+            out::line(format_args!("  the first {kept} are those of the kept checkpoint"));
+        }
+        if verdict.pruned > 0 {
+            out::line(format_args!(
+                "  the oldest {} have expired, and their hashes were pruned",
+                verdict.pruned
+            ));
+        }
+        if verdict.expired > 0 {
+            out::line(format_args!("  {} have expired, and are present as hashes", verdict.expired));
+        }
+        out::line(key.as_ref().map_or_else(|| "  not signed".to_owned(), |key| format!("  signed by {key}")));
+    })
 }
 
 #[cfg(test)]

@@ -49,28 +49,19 @@ pub(crate) fn describe_models(now: &PlacementResponse, max_rows: usize) -> Optio
         };
         Reverse((urgency, model.waiting, model.wanted))
     });
-    let mut table = Table::new(&[
-        "PLACED MODEL",
-        "STATE",
-        "WANTED",
-        "READY",
-        "STARTING",
-        "QUEUED",
-        "READY/WANTED BY REGION",
-    ]);
-    for (name, model) in models.iter().take(max_rows) {
-        let regions =
-            model.regions.iter().map(|(region, row)| format!("{region} {}/{}", row.ready, row.wanted));
-        table.row(vec![
-            name.to_string(),
-            state(model).to_owned(),
-            model.wanted.to_string(),
-            model.ready.to_string(),
-            model.starting.to_string(),
-            model.waiting.to_string(),
-            join_or_dash(regions),
-        ]);
-    }
+    let table = Table::of(models.iter().take(max_rows))
+        .column("PLACED MODEL", |(name, _)| name)
+        .column("STATE", |(_, model)| state(model))
+        .column("WANTED", |(_, model)| &model.wanted)
+        .column("READY", |(_, model)| &model.ready)
+        .column("STARTING", |(_, model)| &model.starting)
+        .column("QUEUED", |(_, model)| &model.waiting)
+        .column("READY/WANTED BY REGION", |(_, model)| {
+            let regions =
+                model.regions.iter().map(|(region, row)| format!("{region} {}/{}", row.ready, row.wanted));
+            join_or_dash(regions)
+        })
+        .build();
     let mut omitted = BTreeMap::<_, usize>::new();
     for (_name, model) in models.iter().skip(max_rows) {
         *omitted.entry(state(model)).or_default() += 1;
@@ -142,17 +133,15 @@ const fn state(model: &PlacedModelRow) -> &'static str {
 }
 
 fn regions_table(now: &PlacementResponse) -> Table {
-    let mut table = Table::new(&["REGION", "GPUS", "IN USE", "FAILING NODES"]);
-    for (region, fleet) in &now.fleets {
-        let failing = fleet.inventory.iter().filter(|node| node.failing).map(|node| &node.name);
-        table.row(vec![
-            region.to_string(),
-            gpu_kinds(fleet),
-            join_or_dash(gpus_in_use(fleet)),
-            join_or_dash(failing),
-        ]);
-    }
-    table
+    Table::of(&now.fleets)
+        .column("REGION", |(region, _)| region)
+        .column("GPUS", |(_, fleet)| gpu_kinds(fleet))
+        .column("IN USE", |(_, fleet)| join_or_dash(gpus_in_use(fleet)))
+        .column("FAILING NODES", |(_, fleet)| {
+            let failing = fleet.inventory.iter().filter(|node| node.failing).map(|node| &node.name);
+            join_or_dash(failing)
+        })
+        .build()
 }
 
 fn gpu_kinds(fleet: &Fleet) -> String {
@@ -180,20 +169,16 @@ fn gpus_in_use(fleet: &Fleet) -> Option<usize> {
 }
 
 fn replicas_table(now: &PlacementResponse) -> Table {
-    let mut table = Table::new(&["REPLICA", "MODEL", "VERSION", "STAGE", "GPUS", "URL"]);
-    for fleet in now.fleets.values() {
-        for one in &fleet.replicas {
-            table.row(vec![
-                one.name.to_string(),
-                one.model.to_string(),
-                one.version.to_string(),
-                format!("{:?}", one.stage).to_lowercase(),
-                join_or_dash(fleet.allocations.get(&one.name).map(|gpus| describe_gpus(gpus, fleet.mode))),
-                one.url.clone(),
-            ]);
-        }
-    }
-    table
+    Table::of(now.fleets.values().flat_map(|fleet| fleet.replicas.iter().map(move |one| (fleet, one))))
+        .column("REPLICA", |(_, one)| &one.name)
+        .column("MODEL", |(_, one)| &one.model)
+        .column("VERSION", |(_, one)| &one.version)
+        .column("STAGE", |(_, one)| format!("{:?}", one.stage).to_lowercase())
+        .column("GPUS", |(fleet, one)| {
+            join_or_dash(fleet.allocations.get(&one.name).map(|gpus| describe_gpus(gpus, fleet.mode)))
+        })
+        .column("URL", |(_, one)| &one.url)
+        .build()
 }
 
 fn describe_gpus(allocation: &GpuAllocation, mode: AllocationMode) -> String {

@@ -5,17 +5,16 @@ use std::net::IpAddr;
 use mesh::join::JoinToken;
 
 use crate::admin::identities::{JoinLine, JoinTerms, join_line};
-use crate::admin::{print_json, with_admin};
 use crate::args::regions::AddRegionsArgs;
 use crate::failure::CliResult;
 use crate::out::{self, utc};
 
 pub(super) fn run(options: &AddRegionsArgs) -> CliResult {
     let terms = JoinTerms { edge_only: options.edge_only, uses: options.uses, ttl_s: options.ttl };
-    with_admin(&options.report.reach, |admin| async move {
+    options.report.run(async |admin| {
         let mut lines = Vec::new();
         for region in &options.regions {
-            lines.push(join_line(&admin, region, terms).await?);
+            lines.push(join_line(admin, region, terms).await?);
         }
         if lines.iter().any(has_only_loopback) {
             out::stderr_line(
@@ -23,20 +22,18 @@ pub(super) fn run(options: &AddRegionsArgs) -> CliResult {
                  `portolan serve` again with --advertise ADDRESS, and repeat this command",
             );
         }
-        if options.report.json {
-            return print_json(&lines);
-        }
-        for JoinLine { region, command, expires, .. } in &lines {
-            out::stderr_line(format_args!(
-                "Run this on the machine in {region} before {}:",
-                utc(expires.as_millis())
-            ));
-            out::line(command);
-        }
-        if !options.edge_only {
-            out::stderr_line("A token works once, and gives full control of the mesh. Keep it secret.");
-        }
-        Ok(())
+        out::report(options.report.json, &lines, || {
+            for JoinLine { region, command, expires, .. } in &lines {
+                out::stderr_line(format_args!(
+                    "Run this on the machine in {region} before {}:",
+                    utc(*expires)
+                ));
+                out::line(command);
+            }
+            if !options.edge_only {
+                out::stderr_line("A token works once, and gives full control of the mesh. Keep it secret.");
+            }
+        })
     })
 }
 

@@ -10,21 +10,19 @@ use crate::out::{Table, utc};
 const MAX_DOMAINS_SHOWN: usize = 3;
 
 pub(super) fn table(certificates: &[CertificateRow]) -> Table {
-    let mut table = Table::new(&["certificate", "domains", "state", "expires", "next order", "error"]);
-    let date = |at: Option<WallMs>| or_dash(at.map(|at| utc(at.as_millis())));
-    for row in certificates {
-        let mut domains: Vec<String> = row.domains.iter().take(MAX_DOMAINS_SHOWN).cloned().collect();
-        if row.domains.len() > domains.len() {
-            domains.push(format!("{} more", row.domains.len() - domains.len()));
-        }
-        table.row(vec![
-            row.name.to_string(),
-            domains.join(", "),
-            row.state.clone(),
-            date(row.expires),
-            date(row.next_order),
-            or_dash(row.error.as_ref()),
-        ]);
-    }
-    table
+    let date = |at: Option<WallMs>| or_dash(at.map(utc));
+    Table::of(certificates)
+        .column("certificate", |row| &row.name)
+        .column("domains", |row| {
+            let mut domains: Vec<String> = row.domains.iter().take(MAX_DOMAINS_SHOWN).cloned().collect();
+            if row.domains.len() > domains.len() {
+                domains.push(format!("{} more", row.domains.len() - domains.len()));
+            }
+            domains.join(", ")
+        })
+        .column("state", |row| &row.state)
+        .column("expires", |row| date(row.expires))
+        .column("next order", |row| date(row.next_order))
+        .column("error", |row| or_dash(row.error.as_ref()))
+        .build()
 }

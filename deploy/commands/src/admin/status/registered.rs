@@ -11,31 +11,18 @@ pub(super) fn table(replicas: &[RegisteredReplicaRow]) -> Table {
     let pairs = |all: &BTreeMap<String, String>| {
         or_dash(all.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", "))
     };
-    let mut table = Table::new(&[
-        "model",
-        "replica",
-        "region",
-        "url",
-        "version",
-        "weight",
-        "tags",
-        "resources",
-        "token",
-        "since",
-    ]);
-    for replica in replicas {
-        table.row(vec![
-            replica.model.to_string(),
-            replica.name.to_string(),
-            replica.region.to_string(),
-            replica.url.clone(),
-            or_dash(replica.version.clone()),
-            format!("{}{}", replica.weight, if replica.standby { ", standby" } else { "" }),
-            pairs(&replica.tags),
-            pairs(&replica.resources),
-            replica.token.to_string(),
-            utc(replica.since.as_millis()),
-        ]);
-    }
-    table
+    Table::of(replicas)
+        .column("model", |replica| &replica.model)
+        .column("replica", |replica| &replica.name)
+        .column("region", |replica| &replica.region)
+        .column("url", |replica| &replica.url)
+        .column("version", |replica| or_dash(replica.version.clone()))
+        .column("weight", |replica| {
+            format!("{}{}", replica.weight, if replica.standby { ", standby" } else { "" })
+        })
+        .column("tags", |replica| pairs(&replica.tags))
+        .column("resources", |replica| pairs(&replica.resources))
+        .column("token", |replica| &replica.token)
+        .column("since", |replica| utc(replica.since))
+        .build()
 }

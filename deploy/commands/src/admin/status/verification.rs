@@ -7,33 +7,34 @@ use super::{or_dash, yes_no};
 use crate::out::{Table, utc};
 
 pub(super) fn table(models: &[VerificationRow]) -> Table {
-    let mut table = Table::new(&["model", "required", "blocked", "result", "verified", "next", "problem"]);
-    for row in models {
-        let next =
-            row.next.map(|at| if at == WallMs::default() { "now".to_owned() } else { utc(at.as_millis()) });
-        table.row(vec![
-            row.model.to_string(),
-            yes_no(row.required),
-            yes_no(row.blocked),
-            or_dash(row.status.map(status_name)),
-            date(row.at),
-            or_dash(next),
-            or_dash(row.problems.first().map(|first| format!("{}: {}", first.check.as_str(), first.detail))),
-        ]);
-    }
-    table
+    Table::of(models)
+        .column("model", |row| &row.model)
+        .column("required", |row| yes_no(row.required))
+        .column("blocked", |row| yes_no(row.blocked))
+        .column("result", |row| or_dash(row.status.map(status_name)))
+        .column("verified", |row| date(row.at))
+        .column("next", |row| {
+            let next = row.next.map(|at| if at == WallMs::default() { "now".to_owned() } else { utc(at) });
+            or_dash(next)
+        })
+        .column("problem", |row| {
+            or_dash(row.problems.first().map(|first| format!("{}: {}", first.check.as_str(), first.detail)))
+        })
+        .build()
 }
 
 pub(super) fn feeds_table(feeds: &[StatusFeedRow]) -> Table {
-    let mut table = Table::new(&["provider", "outage", "since", "feed error"]);
-    for row in feeds {
-        let none = if row.since.is_some() && row.error.is_none() { "none" } else { "unknown" };
-        let outage = row.outage.clone().unwrap_or_else(|| none.to_owned());
-        table.row(vec![row.provider.to_string(), outage, date(row.since), or_dash(row.error.as_ref())]);
-    }
-    table
+    Table::of(feeds)
+        .column("provider", |row| &row.provider)
+        .column("outage", |row| {
+            let none = if row.since.is_some() && row.error.is_none() { "none" } else { "unknown" };
+            row.outage.clone().unwrap_or_else(|| none.to_owned())
+        })
+        .column("since", |row| date(row.since))
+        .column("feed error", |row| or_dash(row.error.as_ref()))
+        .build()
 }
 
 fn date(at: Option<WallMs>) -> String {
-    or_dash(at.map(|at| utc(at.as_millis())))
+    or_dash(at.map(utc))
 }
