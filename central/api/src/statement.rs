@@ -2,8 +2,6 @@
 
 use base::{NanoUsd, WallMs};
 use settings::{decimal, escape_controls};
-use time::format_description::well_known::Rfc3339;
-use time::{OffsetDateTime, UtcOffset};
 use usage_store::Dimension;
 use wire::calendar::BudgetTimeZone;
 
@@ -65,9 +63,9 @@ impl UsageGroup {
 pub fn local_time(at: WallMs, zone: &BudgetTimeZone) -> Option<String> {
     let utc = at.as_millis().cast_signed();
     let local = zone.local(at.as_millis()).cast_signed();
-    let offset = UtcOffset::from_whole_seconds(i32::try_from((local - utc) / 1_000).ok()?).ok()?;
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(local) * 1_000_000).ok()?;
-    time.replace_offset(offset).format(&Rfc3339).ok()
+    let offset = jiff::tz::Offset::from_seconds(i32::try_from((local - utc) / 1_000).ok()?).ok()?;
+    let at = at.timestamp();
+    Some(if offset.is_zero() { at.to_string() } else { at.display_with_offset(offset).to_string() })
 }
 
 const fn sign(amount: i64) -> &'static str {

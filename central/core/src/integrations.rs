@@ -4,7 +4,7 @@
 //! read a secret by changing an address, and a rollback finds the one that was given for the earlier address.
 
 use base::Name;
-use data_encoding::BASE64;
+use base::base64;
 use serde::{Deserialize, Serialize};
 use wire::catalog::integration::{Integration, WebhookFormat};
 use wire::catalog::{Catalog, ObjectId};
@@ -176,7 +176,7 @@ impl CredentialId {
 /// Decodes the secrets of Standard Webhooks, separated by white space; `None` unless there are 1 to 4 and all are valid.
 pub fn signing_keys(secrets: &str) -> Option<Vec<Vec<u8>>> {
     let decode = |secret: &str| {
-        let key = BASE64.decode(secret.strip_prefix("whsec_")?.as_bytes()).ok()?;
+        let key = base64::decode(secret.strip_prefix("whsec_")?.as_bytes()).ok()?;
         (24..=64).contains(&key.len()).then_some(key)
     };
     let keys: Vec<_> = secrets.split_whitespace().map(decode).collect::<Option<_>>()?;

@@ -8,9 +8,9 @@ pub mod flow;
 
 use std::sync::Arc;
 
+use base::base64;
 use bytes::Bytes;
 use central_api::DeviceCode;
-use data_encoding::{BASE64, BASE64URL_NOPAD};
 use egress::{FetchErrorKind, HttpClient};
 use http::StatusCode;
 use jwt::Discovery;
@@ -118,7 +118,7 @@ impl IssuerClient {
     ) -> Result<Value, OAuthError> {
         self.check(url).map_err(OAuthError::other)?;
         let call = if is_basic && let Some(secret) = secret {
-            let pair = BASE64.encode([id, secret].map(signing::percent_encode).join(":").as_bytes());
+            let pair = base64::encode([id, secret].map(signing::percent_encode).join(":").as_bytes());
             self.http.post_form(url, form(fields)).header("authorization", &format!("Basic {pair}"))
         } else {
             let mut all = vec![("client_id", id)];
@@ -173,7 +173,7 @@ pub fn read_device_code(response: &Value) -> Result<(String, DeviceCode), OAuthE
 
 /// The PKCE challenge of the method `S256` (RFC 7636).
 pub fn code_challenge(verifier: &str) -> String {
-    BASE64URL_NOPAD.encode(&mesh::join::hash(verifier.as_bytes()).0)
+    base64::encode_url(&mesh::join::hash(verifier.as_bytes()).0)
 }
 
 /// A field of a response that is a string and not empty.

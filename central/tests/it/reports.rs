@@ -152,6 +152,5 @@ fn rows(report: &Value, by: &str) -> Vec<(String, bool, i64)> {
 }
 
 fn rfc3339(ms: u64) -> String {
-    let at = time::OffsetDateTime::from_unix_timestamp((ms / 1_000).cast_signed()).unwrap();
-    at.format(&time::format_description::well_known::Rfc3339).unwrap()
+    base::WallMs::from_millis(ms / 1_000 * 1_000).timestamp().to_string()
 }

@@ -1,8 +1,7 @@
 //! Fake embeddings: each word has a fixed direction, and a text's vector is the normalized sum of its words. The result
 //! is deterministic, and texts that share words are closer to each other.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use serde_json::{Map, Value, json};
 
 use super::problem::DemoError;
@@ -69,7 +68,7 @@ fn as_floats(vector: &[f32]) -> Value {
 
 fn as_base64(vector: &[f32]) -> Value {
     let bytes: Vec<u8> = vector.iter().flat_map(|component| component.to_le_bytes()).collect();
-    Value::from(STANDARD.encode(bytes))
+    Value::from(base64::encode(bytes))
 }
 
 /// Each input as a list of word hashes or token IDs.
@@ -155,7 +154,7 @@ mod tests {
         let floats = ask("float");
         let coded = ask("base64");
         let first = floats["data"][0]["embedding"].as_array().unwrap();
-        let bytes = STANDARD.decode(coded["data"][0]["embedding"].as_str().unwrap()).unwrap();
+        let bytes = base64::decode(coded["data"][0]["embedding"].as_str().unwrap()).unwrap();
         assert_eq!((first.len(), bytes.len()), (8, 32));
         let decoded = f32::from_le_bytes(bytes[..4].try_into().unwrap());
         assert!((f64::from(decoded) - first[0].as_f64().unwrap()).abs() < 1e-9);

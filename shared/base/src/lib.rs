@@ -5,6 +5,7 @@
 
 mod address_range;
 mod backoff;
+pub mod base64;
 pub mod disk;
 mod error_code;
 mod extras;

@@ -3,6 +3,7 @@
 use std::ops::Add;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Nanoseconds of a monotonic clock since its host started. Saturates instead of wrapping (584 years).
@@ -78,6 +79,19 @@ impl WallMs {
     /// Time from `earlier` to `self`, zero when `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+
+    /// Parses an RFC 3339 timestamp. `None` if it has no offset, or is before 1970.
+    pub fn parse(text: &str) -> Option<Self> {
+        text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok().map(Self)
+    }
+
+    /// The instant as a date and time, which displays as RFC 3339 in UTC. It saturates at the year 9999.
+    pub fn timestamp(self) -> Timestamp {
+        i64::try_from(self.0)
+            .ok()
+            .and_then(|ms| Timestamp::from_millisecond(ms).ok())
+            .unwrap_or(Timestamp::MAX)
     }
 }
 

@@ -4,7 +4,6 @@
 //! client and upstream APIs differ and one of them is this API. Google's JSON uses `camelCase` field names but also
 //! accepts `snake_case`; both are read, and `camelCase` is written.
 
-mod blob;
 mod chunk;
 mod count;
 mod embed;

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Role;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
@@ -167,7 +166,7 @@ async fn headers(host: &Host, config: &CollectorConfig) -> Result<HeaderMap, Col
         if !user_info.as_bytes().contains(&b':') {
             pair.push(b':');
         }
-        add("traces.endpoint", "authorization", format!("Basic {}", STANDARD.encode(pair)).as_bytes())?;
+        add("traces.endpoint", "authorization", format!("Basic {}", base64::encode(pair)).as_bytes())?;
     }
     for (name, value) in &config.headers {
         add("traces.headers", name, value.as_bytes())?;

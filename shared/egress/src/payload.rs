@@ -6,8 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 
 use base::Mono;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use bytes::{Buf as _, Bytes};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -98,7 +97,7 @@ impl Payload {
                 remaining = remaining.saturating_sub(chunk.len() as u64);
                 carry.extend_from_slice(&chunk);
                 let rest = if remaining == 0 { Vec::new() } else { carry.split_off(carry.len() / 3 * 3) };
-                STANDARD.encode(std::mem::replace(&mut carry, rest)).into()
+                base64::encode(std::mem::replace(&mut carry, rest)).into()
             };
             self.chunks().map_ok(encode).boxed()
         })

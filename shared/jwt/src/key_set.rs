@@ -2,8 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base::base64;
 use serde_json::{Value, json};
 use wire::catalog::issuer::{KeyMaterial, PublicKey, SignatureAlgorithm};
 
@@ -61,7 +60,7 @@ fn read_key(jwk: &Value) -> Option<PublicKey> {
 fn read_material(jwk: &Value) -> Option<KeyMaterial> {
     let text = |name: &str| jwk.get(name).and_then(Value::as_str);
     // Some issuers pad their numbers, with `=` or with a leading zero.
-    let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
+    let bytes = |name: &str| base64::decode_url(text(name)?.trim_end_matches('=')).ok();
     let integer = |name: &str| -> Option<Vec<u8>> {
         Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect())
     };
@@ -90,7 +89,7 @@ pub fn write_key_set(keys: &[PublicKey]) -> String {
 }
 
 fn write_key(key: &PublicKey) -> Value {
-    let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
+    let encode = |bytes: &[u8]| base64::encode_url(bytes);
     let elliptic = |curve: &str, point: &[u8]| {
         let coordinates = point.get(1..).unwrap_or_default();
         let (x, y) = coordinates.split_at(coordinates.len() / 2);

@@ -1,7 +1,6 @@
 //! A signer of tokens for tests.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base::base64;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
 use wire::catalog::issuer::{KeyMaterial, PublicKey};
@@ -36,7 +35,7 @@ impl TestSigner {
 
     /// A token with any header.
     pub fn sign_with_header(&self, header: &Value, claims: &Value) -> String {
-        let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        format!("{message}.{}", URL_SAFE_NO_PAD.encode(self.pair.sign(message.as_bytes())))
+        let message = [header, claims].map(|part| base64::encode_url(part.to_string())).join(".");
+        format!("{message}.{}", base64::encode_url(self.pair.sign(message.as_bytes())))
     }
 }

@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use base::WallMs;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base::base64;
 use serde_json::Value;
 use wire::catalog::issuer::{Issuer, PublicKey, SignatureAlgorithm};
 
@@ -102,7 +101,7 @@ struct DecodedToken<'a> {
 
 fn decode(token: &[u8]) -> Option<DecodedToken<'_>> {
     let object = |part: &[u8]| {
-        let json = URL_SAFE_NO_PAD.decode(part).ok()?;
+        let json = base64::decode_url(part).ok()?;
         serde_json::from_slice::<Value>(&json).ok().filter(Value::is_object)
     };
     // A third dot is part of the signature, which then does not decode.
@@ -117,7 +116,7 @@ fn decode(token: &[u8]) -> Option<DecodedToken<'_>> {
     if header.get("crit").is_some() {
         return None;
     }
-    Some(DecodedToken { header, claims, message, tag: URL_SAFE_NO_PAD.decode(tag).ok()? })
+    Some(DecodedToken { header, claims, message, tag: base64::decode_url(tag).ok()? })
 }
 
 fn find_issuer<'a>(

@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 
 use super::error::{INVALID_REQUEST, McpError};
 
@@ -124,14 +123,14 @@ pub fn encode_value(text: &str) -> String {
     if is_plain && base64_payload(text.as_bytes()).is_none() {
         text.to_owned()
     } else {
-        [BASE64_PREFIX, &STANDARD.encode(text), BASE64_SUFFIX].concat()
+        [BASE64_PREFIX, &base64::encode(text), BASE64_SUFFIX].concat()
     }
 }
 
 /// The inverse of [`encode_value`]. `None` for invalid or non-canonical Base64.
 pub(super) fn decode_value(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     match base64_payload(value) {
-        Some(payload) => STANDARD.decode(payload).ok().map(Cow::Owned),
+        Some(payload) => base64::decode(payload).ok().map(Cow::Owned),
         None => Some(value.into()),
     }
 }

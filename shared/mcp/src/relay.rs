@@ -6,8 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base::base64;
 use bytes::Bytes;
 use json::framing::sse::{EventAction, SseSplitter};
 
@@ -92,7 +91,7 @@ impl StreamRelay {
 
     /// Continues a response after the event whose verified id is `position`.
     pub(super) fn resumed(peers: Peers, position: &str) -> Option<(Self, ReplyTo)> {
-        let text = String::from_utf8(URL_SAFE_NO_PAD.decode(position).ok()?).ok()?;
+        let text = String::from_utf8(base64::decode_url(position).ok()?).ok()?;
         let mut lines = text.split('\n');
         let method = ForwardedMethod::parse(lines.next()?)?;
         let id = MessageId::read(&Json::Raw(lines.next()?))?;
@@ -173,7 +172,7 @@ impl Translator {
         };
         let last = self.position.last_id.as_ref().filter(|_id| peers.owns_session)?;
         let position =
-            URL_SAFE_NO_PAD.encode(format!("{}\n{}\n{last}", method.as_str(), client_id.to_json().to_text()));
+            base64::encode_url(format!("{}\n{}\n{last}", method.as_str(), client_id.to_json().to_text()));
         Some(format!("id: {}\n", peers.signer.sign(IdKind::Event, &peers.server, &position)?))
     }
 

@@ -7,9 +7,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base::base64;
 use base::{KeyHash, Name, WallMs};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
@@ -150,7 +149,7 @@ impl SessionKeys {
             &mut sealed,
         )
         .ok()?;
-        Some(SessionId(URL_SAFE_NO_PAD.encode([nonce.as_slice(), &sealed].concat()).into()))
+        Some(SessionId(base64::encode_url([nonce.as_slice(), &sealed].concat()).into()))
     }
 
     /// `None` unless `id` was sealed for this caller and endpoint and has not expired.
@@ -162,7 +161,7 @@ impl SessionKeys {
         now: WallMs,
     ) -> Option<ClientSession> {
         (id.len() <= MAX_ID_BYTES).then_some(())?;
-        let decoded = URL_SAFE_NO_PAD.decode(id).ok()?;
+        let decoded = base64::decode_url(id).ok()?;
         let (nonce, sealed) = decoded.split_first_chunk()?;
         let plaintext = [&self.current, &self.previous].into_iter().flatten().find_map(|key| {
             let nonce = Nonce::assume_unique_for_key(*nonce);

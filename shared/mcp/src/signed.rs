@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use base::KeyHash;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base::base64;
 use ring::hmac;
 
 use super::names::ServerName;
@@ -29,14 +28,14 @@ impl IdSigner {
     /// `None` without a key.
     pub(super) fn sign(&self, kind: IdKind, server: &ServerName, id: &str) -> Option<String> {
         let tag = hmac::sign(self.keys.first()?, &self.message(kind, server.as_str(), id));
-        Some(format!("{server}.{}.{id}", URL_SAFE_NO_PAD.encode(tag)))
+        Some(format!("{server}.{}.{id}", base64::encode_url(tag)))
     }
 
     /// The server's name and its own id.
     pub(super) fn verify<'t>(&self, kind: IdKind, signed: &'t str) -> Option<(&'t str, &'t str)> {
         let (server, rest) = signed.split_once('.')?;
         let (tag, id) = rest.split_once('.')?;
-        let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
+        let tag = base64::decode_url(tag).ok()?;
         let message = self.message(kind, server, id);
         self.keys.iter().any(|key| hmac::verify(key, &message, &tag).is_ok()).then_some((server, id))
     }

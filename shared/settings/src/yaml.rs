@@ -3,8 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{Location, Spanned, Tagged};
 
@@ -160,7 +159,7 @@ impl From<YamlNode> for PositionedYaml {
 }
 
 fn decode_binary(base64: &str) -> Option<String> {
-    String::from_utf8(STANDARD.decode(base64.split_whitespace().collect::<String>()).ok()?).ok()
+    String::from_utf8(base64::decode(base64.split_whitespace().collect::<String>()).ok()?).ok()
 }
 
 /// The name of a tag that the parser does not interpret.

@@ -1,10 +1,11 @@
 //! Request signatures for private APIs: HMAC-SHA256 (RFC 2104) over an operator-defined template.
 
+use base::base64;
 use base::template;
-use data_encoding::{BASE64, HEXLOWER};
+use data_encoding::HEXLOWER;
 use wire::catalog::{Hmac, SignatureEncoding};
 
-use crate::{CredentialFormatError, SignableRequest, mac, sha256_hex, split_credential, to_datetime};
+use crate::{CredentialFormatError, SignableRequest, mac, sha256_hex, split_credential};
 
 /// Placeholders allowed in both the signed text and the headers. The text may also use `body`, and the headers
 /// `signature`.
@@ -30,7 +31,7 @@ pub fn sign<'a>(
         "body_sha256" => sha256_hex(request.body),
         "timestamp" => (request.at.as_millis() / 1_000).to_string(),
         "timestamp_ms" => request.at.as_millis().to_string(),
-        "date" => httpdate::fmt_http_date(to_datetime(request.at).into()),
+        "date" => request.at.timestamp().strftime("%a, %d %b %Y %T GMT").to_string(),
         "nonce" => format!("{nonce:032x}"),
         "key_id" => id.to_owned(),
         _unknown => String::new(),
@@ -38,7 +39,7 @@ pub fn sign<'a>(
     let tag = mac(secret.as_bytes(), &template::fill(&scheme.sign, value));
     let signature = match scheme.encoding {
         SignatureEncoding::Hex => HEXLOWER.encode(&tag),
-        SignatureEncoding::Base64 => BASE64.encode(&tag),
+        SignatureEncoding::Base64 => base64::encode(&tag),
     };
     let signed = |name: &str| if name == "signature" { signature.clone() } else { value(name) };
     Ok(scheme.headers.iter().map(|(name, text)| (name.as_str(), template::fill(text, signed))).collect())

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use base::WallMs;
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use wire::catalog::CloudIdentity;
 
 use crate::oauth2;
@@ -127,8 +125,7 @@ fn xml_text<'a>(document: &'a str, name: &str) -> Option<&'a str> {
 }
 
 fn until_timestamp(expiry: &str, now: WallMs) -> Option<Duration> {
-    let expiry = OffsetDateTime::parse(expiry, &Rfc3339).ok()?;
-    Some(until(u64::try_from(expiry.unix_timestamp()).ok()?, now))
+    Some(until(WallMs::parse(expiry)?.as_millis() / 1_000, now))
 }
 
 fn until(expiry_s: u64, now: WallMs) -> Duration {

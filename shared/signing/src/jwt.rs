@@ -1,7 +1,7 @@
 //! JSON Web Tokens in compact form (RFC 7519, RFC 7515 §7.1).
 
 use base::WallMs;
-use data_encoding::BASE64URL_NOPAD;
+use base::base64;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -34,13 +34,13 @@ pub fn sign(scheme: &Jwt, credential: &str, at: WallMs, id: u128) -> Result<Stri
         JwtAlgorithm::Hs256 => mac(credential.as_bytes(), &signed),
         JwtAlgorithm::Rs256 => rsa_signature(&rsa_key(credential)?, &signed)?,
     };
-    Ok(format!("{signed}.{}", BASE64URL_NOPAD.encode(&signature)))
+    Ok(format!("{signed}.{}", base64::encode_url(&signature)))
 }
 
 /// Members are sorted, so that a token's bytes do not depend on the order in which they were added.
 fn encode(mut part: Value) -> String {
     part.sort_all_objects();
-    BASE64URL_NOPAD.encode(part.to_string().as_bytes())
+    base64::encode_url(part.to_string().as_bytes())
 }
 
 pub(crate) fn rsa_key(pem: &str) -> Result<RsaKeyPair, CredentialFormatError> {

@@ -82,11 +82,5 @@ fn mac(key: &[u8], text: &str) -> Vec<u8> {
     ring::hmac::sign(&ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
-/// Dates end at the year 9999. A later clock falls back to the Unix epoch, so its signatures are rejected.
-fn to_datetime(at: WallMs) -> time::OffsetDateTime {
-    let seconds = i64::try_from(at.as_millis() / 1_000).unwrap_or_default();
-    time::OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(time::OffsetDateTime::UNIX_EPOCH)
-}
-
 #[cfg(test)]
 mod tests;

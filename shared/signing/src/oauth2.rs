@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use data_encoding::BASE64;
+use base::base64;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use wire::catalog::{ClientAuth, Oauth2};
@@ -60,7 +60,7 @@ impl TokenRequest {
         let authorization = match scheme.client_auth {
             ClientAuth::Basic => Some(format!(
                 "Basic {}",
-                BASE64.encode([&id, secret].map(percent_encode).join(":").as_bytes())
+                base64::encode([&id, secret].map(percent_encode).join(":").as_bytes())
             )),
             ClientAuth::Post => {
                 params.extend([("client_id", &*id), ("client_secret", secret)]);

@@ -5,9 +5,7 @@ use data_encoding::HEXLOWER;
 use percent_encoding::percent_decode_str;
 use wire::catalog::Sigv4;
 
-use crate::{
-    CredentialFormatError, SignableRequest, mac, percent_encode, sha256_hex, split_credential, to_datetime,
-};
+use crate::{CredentialFormatError, SignableRequest, mac, percent_encode, sha256_hex, split_credential};
 
 /// The headers that sign `request`: its method, target, host, time and body.
 ///
@@ -47,9 +45,7 @@ pub fn sign_google_storage(
 }
 
 fn timestamp(request: &SignableRequest<'_>) -> String {
-    let at = to_datetime(request.at);
-    let day = format!("{:04}{:02}{:02}", at.year(), u8::from(at.month()), at.day());
-    format!("{day}T{:02}{:02}{:02}Z", at.hour(), at.minute(), at.second())
+    request.at.timestamp().strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
 /// `target` is in canonical form, and `headers` are sorted.

@@ -7,11 +7,12 @@ mod merge;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use foldhash::fast::FixedState;
 use regex_automata::meta::Regex;
 use regex_automata::{Anchored, Input};
-use rustc_hash::{FxBuildHasher, FxHashMap};
 
 /// The patterns are tiktoken's, without the last two alternatives, which [`Vocabulary::first_piece`] applies.
 const CL100K_PATTERN: &str = concat!(
@@ -47,8 +48,8 @@ struct Ranks {
     /// Tokens of two bytes, indexed by them.
     pairs: Vec<u32>,
     /// Tokens of 3 to 7 bytes, by [`short_key`].
-    short: FxHashMap<u64, u32>,
-    long: FxHashMap<&'static [u8], u32>,
+    short: HashMap<u64, u32, FixedState>,
+    long: HashMap<&'static [u8], u32, FixedState>,
     /// Bytes in the longest token.
     longest: usize,
 }
@@ -63,8 +64,8 @@ impl Vocabulary {
         let long = lengths.iter().filter(|&&length| length > 7).count();
         let mut ranks = Ranks {
             pairs: vec![NO_TOKEN; 1 << 16],
-            short: FxHashMap::with_capacity_and_hasher(lengths.len() - long, FxBuildHasher),
-            long: FxHashMap::with_capacity_and_hasher(long, FxBuildHasher),
+            short: HashMap::with_capacity_and_hasher(lengths.len() - long, FixedState::default()),
+            long: HashMap::with_capacity_and_hasher(long, FixedState::default()),
             longest: usize::from(*lengths.iter().max()?),
         };
         for (rank, &length) in (0..).zip(lengths) {

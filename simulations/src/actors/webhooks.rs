@@ -1,7 +1,7 @@
 //! The receiver of central's webhook, on the operator's machine. It refuses the first delivery of every third event.
 
+use base::base64;
 use bytes::Bytes;
-use data_encoding::BASE64;
 use http::{Request, Response, StatusCode};
 use ring::hmac;
 use test_kit::{Body, Handler, HttpOptions, serve_connection};
@@ -44,7 +44,7 @@ fn receive(recorder: &HistoryRecorder, request: Request<Bytes>) -> Response<Body
         at: recorder.now(),
         id: header("webhook-id").to_owned(),
         body: serde_json::from_slice(&body).unwrap_or_default(),
-        is_signed: header("webhook-signature") == format!("v1,{}", BASE64.encode(signature.as_ref())),
+        is_signed: header("webhook-signature") == format!("v1,{}", base64::encode(signature.as_ref())),
         is_accepted: true,
     };
     let is_accepted = recorder.write(|history| {

@@ -4,6 +4,8 @@
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use base::base64;
+
 use super::{ADMIN, CALLS, CLICKHOUSE, MESH, WEBHOOK_KEY, WEBHOOKS};
 
 /// Where a node's certificate is, below its root.
@@ -77,5 +79,5 @@ pub(crate) fn webhook(root: &str, address: &str) -> String {
 
 /// The text of [`WEBHOOK_SECRET`].
 pub(crate) fn webhook_secret() -> String {
-    format!("whsec_{}\n", data_encoding::BASE64.encode(&WEBHOOK_KEY))
+    format!("whsec_{}\n", base64::encode(&WEBHOOK_KEY))
 }

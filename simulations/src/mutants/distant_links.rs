@@ -9,10 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::base64;
 use base::mutant::Mutant;
 use base::{Role, TenantId};
 use bytes::Bytes;
-use data_encoding::BASE64;
 use delta::{BodyEncoder, ChunkScope};
 use http::Request;
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshEndpoint, NodeCredentials};
@@ -188,7 +188,7 @@ impl Drill {
     fn text(&mut self, len: usize) -> String {
         let mut bytes = vec![0; len / 4 * 3];
         self.random.fill(&mut bytes);
-        BASE64.encode(&bytes)
+        base64::encode(&bytes)
     }
 
     async fn configure(&self, retains: Option<bool>) -> StepResult {

@@ -1,6 +1,6 @@
 //! Parsing and export of a tenant's `client_certificates` and of a key's `certificate`.
 
-use data_encoding::BASE64;
+use base::base64;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use settings::scalar::Scalar;
@@ -88,7 +88,7 @@ fn to_pem(certificates: &[Vec<u8>]) -> String {
     for der in certificates {
         pem.push_str("-----BEGIN CERTIFICATE-----\n");
         for line in der.chunks(PEM_LINE / 4 * 3) {
-            BASE64.encode_append(line, &mut pem);
+            pem.push_str(&base64::encode(line));
             pem.push('\n');
         }
         pem.push_str("-----END CERTIFICATE-----\n");

@@ -390,9 +390,7 @@ fn rates(
 /// Parses a timestamp with a UTC offset, not before 1970.
 pub(super) fn instant(value: &SettingValue) -> Result<WallMs, String> {
     let given = text(value)?;
-    let read: Option<Timestamp> = given.parse().ok();
-    let ms = read.and_then(|instant| u64::try_from(instant.as_millisecond()).ok());
-    ms.map(WallMs::from_millis)
+    WallMs::parse(&given)
         .ok_or_else(|| format!("{given:?} is not a timestamp such as 2026-01-31T00:00:00Z, with its offset"))
 }
 

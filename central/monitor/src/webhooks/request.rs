@@ -3,19 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
+use base::base64;
 use bytes::Bytes;
 use central_core::events::QueuedEvent;
 use central_core::integrations::signing_keys;
 use central_services::secret_source::SecretSource;
-use data_encoding::BASE64;
 use egress::FetchError;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{Request, StatusCode};
 use ring::hmac;
 use runtime::Host;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::{WebhookConfig, WebhookFormat, WebhookUrl, Webhooks};
 
@@ -104,11 +102,10 @@ fn body(format: WebhookFormat, mesh: &str, event: &QueuedEvent) -> Value {
         let text = content.text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
         return json!({"text": format!("[{mesh}] {text}"), "mrkdwn": false});
     }
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(event.at.as_millis()) * 1_000_000).ok();
     json!({
         "id": event.id(),
         "type": content.kind,
-        "timestamp": at.and_then(|at| at.format(&Rfc3339).ok()),
+        "timestamp": event.at.timestamp().to_string(),
         "mesh": mesh,
         "text": content.text,
         "data": serde_json::from_str::<Value>(&content.data).unwrap_or_default(),
@@ -120,7 +117,7 @@ fn signatures(secrets: &str, content: &str) -> Result<String, &'static str> {
     let keys =
         signing_keys(secrets).ok_or("must have 1 to 4 lines, each `whsec_` and 24 to 64 bytes in Base64")?;
     let tags = keys.iter().map(|key| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), content.as_bytes()));
-    Ok(tags.map(|tag| format!("v1,{}", BASE64.encode(tag.as_ref()))).collect::<Vec<_>>().join(" "))
+    Ok(tags.map(|tag| format!("v1,{}", base64::encode(tag.as_ref()))).collect::<Vec<_>>().join(" "))
 }
 
 #[cfg(test)]

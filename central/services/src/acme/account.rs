@@ -1,5 +1,6 @@
 //! The mesh's account at the CA.
 
+use base::base64;
 use central_core::acme::{AcmeAccount, AcmeChange};
 use instant_acme::{Account, AccountBuilder, ExternalAccountKey, NewAccount};
 
@@ -77,7 +78,7 @@ impl CertificateIssuer {
 fn decode_key(text: &str) -> Option<Vec<u8>> {
     let digits = text.trim_start_matches('\u{feff}').trim().trim_end_matches('=');
     let digits = digits.replace('+', "-").replace('/', "_");
-    data_encoding::BASE64URL_NOPAD.decode(digits.as_bytes()).ok().filter(|key| !key.is_empty())
+    base64::decode_url(digits.as_bytes()).ok().filter(|key| !key.is_empty())
 }
 
 #[cfg(test)]

@@ -14,8 +14,6 @@ use http_body_util::{BodyExt as _, Full};
 use instant_acme::{BodyWrapper, BytesResponse, CertificateIdentifier, HttpClient};
 use runtime::{Host, Lock};
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use wire::catalog::network::ProxyChoice;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -145,11 +143,7 @@ fn ca_origin(url: &str, allows_cleartext: bool) -> Option<Origin> {
 
 /// A window that does not end after its start is invalid (RFC 9773, 4.2).
 fn parse_window(info: &Value) -> Option<(WallMs, WallMs)> {
-    let at = |field: &str| {
-        let time =
-            OffsetDateTime::parse(info.get("suggestedWindow")?.get(field)?.as_str()?, &Rfc3339).ok()?;
-        u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok().map(WallMs::from_millis)
-    };
+    let at = |field: &str| WallMs::parse(info.get("suggestedWindow")?.get(field)?.as_str()?);
     at("start").zip(at("end")).filter(|(start, end)| start < end)
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::base64;
 use bytes::Bytes;
-use data_encoding::BASE64URL_NOPAD;
 use http::{Request, Response};
 use mesh::pki::{self, IssuedCertificate};
 use rcgen::{CertificateSigningRequestParams, Issuer, KeyPair, SerialNumber};
@@ -139,5 +139,5 @@ impl Shared {
 }
 
 fn decode(field: &Value) -> Vec<u8> {
-    BASE64URL_NOPAD.decode(field.as_str().unwrap().as_bytes()).unwrap()
+    base64::decode_url(field.as_str().unwrap().as_bytes()).unwrap()
 }

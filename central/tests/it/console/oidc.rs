@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::Query;
-use data_encoding::BASE64URL_NOPAD;
+use base::base64;
 use jwt::testing::TestSigner;
 use runtime::Host;
 use serde_json::json;
@@ -29,7 +29,7 @@ async fn start_issuer(host: &Host) -> (String, TestServer) {
         let form = query(&format!("/?{form}"));
         let (group, challenge) = form["code"].split_once('.').unwrap();
         let is_proven =
-            BASE64URL_NOPAD.encode(&mesh::join::hash(form["code_verifier"].as_bytes()).0) == challenge;
+            base64::encode_url(&mesh::join::hash(form["code_verifier"].as_bytes()).0) == challenge;
         let claims = json!({"iss": iss, "aud": "admin", "sub": "ann", "groups": [group], "exp": u32::MAX});
         json!({"access_token": is_proven.then(|| TestSigner::new(1).sign(&claims))})
     };

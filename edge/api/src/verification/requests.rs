@@ -1,8 +1,7 @@
 //! Generates the requests of each operation, in OpenAI's API, as KServe V2 tensors or as bytes for a tensor mapping. Every
 //! request is small and fixed.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use wire::catalog::policy::inference::{InputBinding, InputSource};
@@ -99,7 +98,7 @@ pub(super) fn invalid(caller: &ModelCaller<'_>) -> Vec<Value> {
         Operation::Images => vec![json!({"size": "1x0"})],
         Operation::Speech => vec![json!({"response_format": "none"}), json!({"input": ""})],
         Operation::Transcriptions | Operation::Translations => vec![json!({"file": NOT_AUDIO})],
-        Operation::Infer if is_mapped(caller) => vec![json!({"data": STANDARD.encode(NOT_AUDIO)})],
+        Operation::Infer if is_mapped(caller) => vec![json!({"data": base64::encode(NOT_AUDIO)})],
         Operation::Infer => {
             vec![
                 json!({"inputs": [{"name": "no-such-tensor", "datatype": "INT32", "shape": [1], "data": [0]}]}),
@@ -170,7 +169,7 @@ fn mapped(model: &Model) -> Value {
         Some((name.clone(), value.clone()))
     };
     let parameters: Map<String, Value> = bindings(model).filter_map(parameter).collect();
-    let tone = || takes_bytes(model).then(|| Value::from(STANDARD.encode(tone(model))));
+    let tone = || takes_bytes(model).then(|| Value::from(base64::encode(tone(model))));
     let data = sample.get("data").cloned().or_else(tone).map(|data| json!({"data": data}));
     merged(json!({"parameters": parameters}), data.unwrap_or_default())
 }

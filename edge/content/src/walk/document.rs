@@ -1,10 +1,7 @@
 //! Files that a body holds in base64, bare or as a data URL (RFC 2397). Their first bytes count for more than their
 //! stated type.
 
-use base64::Engine as _;
-use base64::alphabet;
-use base64::engine::general_purpose::STANDARD;
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base::base64;
 
 use crate::error::{ContentError, Result};
 
@@ -108,9 +105,7 @@ impl<'a> InlineFile<'a> {
 
 /// Writes `text` as a file after the `header` of its data URL.
 pub(super) fn encode(header: &str, text: &str) -> String {
-    let mut written = header.to_owned();
-    STANDARD.encode_string(text, &mut written);
-    written
+    [header, &base64::encode(text)].concat()
 }
 
 fn is_media(head: &[u8]) -> bool {
@@ -129,9 +124,5 @@ fn is_text_type(media_type: &str) -> bool {
 
 /// Accepts line breaks and both alphabets. Google's clients send the URL-safe one.
 pub(crate) fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let is_url_safe = memchr::memchr2(b'-', b'_', text.as_bytes()).is_some();
-    let config = GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
-    let engine =
-        GeneralPurpose::new(if is_url_safe { &alphabet::URL_SAFE } else { &alphabet::STANDARD }, config);
-    engine.decode(text).or_else(|_error| engine.decode(text.replace(['\r', '\n'], ""))).ok()
+    base64::decode_any(text).or_else(|_error| base64::decode_any(&text.replace(['\r', '\n'], ""))).ok()
 }

@@ -1,7 +1,6 @@
 //! Rules on requests and whole responses.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base::base64;
 use content::{BodyKind, ContentError, RuleScanner};
 use dialect::{ClientApi, UrlParams};
 use guardrails::Action::{Block, Mask, Observe};
@@ -176,7 +175,7 @@ fn text_files_in_base64_are_masked_and_other_files_are_not() {
         (r#"{"inlineData":{"mimeType":"image/png","data":"$"}}"#, false),
     ];
     for (part, is_text) in parts {
-        let body = |text: &str| format!(r#"{{"contents":[{}]}}"#, part.replace('$', &STANDARD.encode(text)));
+        let body = |text: &str| format!(r#"{{"contents":[{}]}}"#, part.replace('$', &base64::encode(text)));
         assert_eq!(mask(REQUEST, &body(MAIL)), Ok(is_text.then(|| body("[EMAIL]"))), "{part}");
     }
 }
@@ -184,7 +183,7 @@ fn text_files_in_base64_are_masked_and_other_files_are_not() {
 #[test]
 fn masked_reasoning_loses_the_signature_that_covers_it() {
     let bundle = |text: &str, signature: &str| {
-        URL_SAFE_NO_PAD.encode(format!(r#"portolan:{{"r":[["{text}","{signature}"]]}}"#))
+        base64::encode_url(format!(r#"portolan:{{"r":[["{text}","{signature}"]]}}"#))
     };
     let parts = |text: &str, signature: &str| {
         [

@@ -1,7 +1,6 @@
 //! The text of PDFs, wherever a body has one. `tests/pdf/make.py` writes the files of real producers.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use base::base64;
 use content::pdf::{TOO_LARGE, read_base64};
 use content::{BLOCKED_NOTICE, BodyKind, ContentError, Listing, RuleScanner, ScanOptions, replace_texts};
 use dialect::{ClientApi, ClientFormat};
@@ -74,7 +73,7 @@ fn a_pdf_is_blocked_in_every_place_under_any_type_and_passes_unchanged_if_clean(
         bodies.extend([FILE, source, inline].map(|part| chat(&part.replace("application/pdf", media_type))));
     }
     for (kind, body) in bodies {
-        let with = |text: &str| bytes(body.replace('$', &URL_SAFE.encode(saying(text))));
+        let with = |text: &str| bytes(body.replace('$', &base64::encode_url(saying(text))));
         let scan = |action, text| RuleScanner::new(vec![builtins(action)]).scan_body(kind, &with(text));
         assert_eq!(scan(Block, MAIL), Err(ContentError::Blocked), "{body}");
         assert_eq!(scan(Mask, MAIL), Err(ContentError::Unmaskable), "{body}");
@@ -93,7 +92,7 @@ fn a_pdf_is_blocked_in_every_place_under_any_type_and_passes_unchanged_if_clean(
 fn a_pdf_in_a_stream_is_read() {
     let format = ClientFormat { api: ClientApi::Gemini, ..ClientFormat::default() };
     for (text, expected) in [(MAIL, Err(ContentError::Blocked)), ("clean", Ok(()))] {
-        let data = STANDARD.encode(saying(text));
+        let data = base64::encode(saying(text));
         let part = format!(r#"{{"inlineData":{{"mimeType":"application/pdf","data":"{data}"}}}}"#);
         let event = format!("data: {{\"candidates\":[{{\"content\":{{\"parts\":[{part}]}}}}]}}\n\n");
         assert_eq!(filter(format, &[builtins(Block)], &[bytes(event)]).result, expected);
@@ -102,7 +101,7 @@ fn a_pdf_in_a_stream_is_read() {
 
 #[test]
 fn a_blocked_pdf_in_the_history_becomes_one_with_a_notice() {
-    let part = FILE.replace('$', &STANDARD.encode(saying(MAIL)));
+    let part = FILE.replace('$', &base64::encode(saying(MAIL)));
     let body =
         format!(r#"{{"messages":[{{"role":"user","content":[{part}]}},{{"role":"user","content":"a"}}]}}"#);
     let options = ScanOptions { replacing_history: vec![0], ..ScanOptions::default() };
@@ -131,18 +130,18 @@ fn a_document_that_cannot_be_read_is_refused_with_the_reason() {
         (b"PK\x03\x04\x14\0word/document.xml".to_vec(), "format"),
         (b"\xFF\xFEa\0".to_vec(), "format"),
     ] {
-        let body = bytes(format!(r#"{{"input":[{}]}}"#, FILE.replace('$', &STANDARD.encode(file))));
+        let body = bytes(format!(r#"{{"input":[{}]}}"#, FILE.replace('$', &base64::encode(file))));
         let error = RuleScanner::new(vec![builtins(Block)]).scan_body(REQUEST, &body).unwrap_err();
         assert!(error.to_string().contains(reason), "{reason}: {error}");
     }
-    assert_eq!(read_base64(&STANDARD.encode(saying("a")), &|| false).err(), Some(TOO_LARGE));
+    assert_eq!(read_base64(&base64::encode(saying("a")), &|| false).err(), Some(TOO_LARGE));
 }
 
 #[test]
 fn a_page_without_text_or_with_a_picture_counts_as_unread() {
     let picture = "(a) Tj BI /W 1 /H 1 /BPC 8 /CS /G ID x EI";
     for (shown, unread) in [("(a) Tj", 0), ("0 0 m 9 9 l S", 1), (picture, 1)] {
-        let part = FILE.replace('$', &STANDARD.encode(pdf(HELVETICA, shown)));
+        let part = FILE.replace('$', &base64::encode(pdf(HELVETICA, shown)));
         let mut scanner = RuleScanner::new(vec![builtins(Block)]);
         let scanned = scanner.scan_body(REQUEST, &bytes(format!(r#"{{"input":[{part}]}}"#)));
         assert_eq!((scanned, scanner.unread_parts()), (Ok(None), unread), "{shown}");
@@ -159,7 +158,7 @@ fn a_mutated_pdf_gives_bounded_text_or_an_error() {
 }
 
 fn text(file: &[u8]) -> Result<String, ContentError> {
-    read_base64(&STANDARD.encode(file), &|| true).map(|read| read.text.clone())
+    read_base64(&base64::encode(file), &|| true).map(|read| read.text.clone())
 }
 
 fn saying(text: &str) -> Vec<u8> {

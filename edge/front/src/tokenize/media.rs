@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Tokens;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base::base64;
 use dialect::measure::{MediaPart, video_duration_s};
 use dialect::view::MediaType;
 use dialect::wav::{Mp3Scanner, Recording};
@@ -114,13 +113,13 @@ fn decode(raw: &str, max_chars: usize) -> Option<Vec<u8>> {
     let text = json::string::decode(raw)?;
     let data = if text.starts_with("data:") { text.split_once(";base64,")?.1 } else { &text };
     // Google's clients use the URL-safe alphabet.
-    let standard =
+    let url_safe =
         data.bytes().filter(|byte| !byte.is_ascii_whitespace() && *byte != b'=').map(|byte| match byte {
-            b'-' => b'+',
-            b'_' => b'/',
+            b'+' => b'-',
+            b'/' => b'_',
             other => other,
         });
-    STANDARD_NO_PAD.decode(standard.take(max_chars).collect::<Vec<_>>()).ok()
+    base64::decode_url(url_safe.take(max_chars).collect::<Vec<_>>()).ok()
 }
 
 fn decode_file(raw: &str) -> Option<Vec<u8>> {
@@ -215,7 +214,7 @@ trailer<</Root 1 0 R>>
 ";
 
     fn tokens(file: &[u8]) -> Option<u64> {
-        file_tokens(&format!("\"data:application/pdf;base64,{}\"", STANDARD_NO_PAD.encode(file)), || true)
+        file_tokens(&format!("\"data:application/pdf;base64,{}\"", base64::encode(file)), || true)
             .map(|tokens| tokens.0)
     }
 

@@ -4,8 +4,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use bytes::Bytes;
 use dialect::canon::ConversionError;
 use edge_front::identity::Caller;
@@ -127,7 +126,7 @@ impl InferUpload {
         let decode = |IgnoredAny| {
             let bytes = serde_json::from_str::<String>(text_of("data"))
                 .ok()
-                .and_then(|text| STANDARD.decode(text).ok());
+                .and_then(|text| base64::decode(text).ok());
             bytes.ok_or_else(|| {
                 ConversionError::new("data", "must be a string of padded base64, without line breaks")
             })

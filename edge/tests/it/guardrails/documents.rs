@@ -1,7 +1,6 @@
 //! PDFs under rules and external guards.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use serde_json::{Value, json};
 
 use super::{CHAT, GuardedEdge, RULES, assert_blocked, reply};
@@ -58,7 +57,7 @@ async fn guarding(fields: &str) -> GuardedEdge {
 }
 
 fn attaching(file: &[u8]) -> Value {
-    let data = format!("data:application/pdf;base64,{}", STANDARD.encode(file));
+    let data = format!("data:application/pdf;base64,{}", base64::encode(file));
     let content = json!([{"type": "file", "file": {"file_data": data}}]);
     json!({"model": "m", "max_tokens": 50, "messages": [{"role": "user", "content": content}]})
 }

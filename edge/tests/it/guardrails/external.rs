@@ -1,7 +1,6 @@
 //! External guards: their verdicts, failures, regions, credentials and costs.
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use base::base64;
 use ring::hmac;
 use wire::catalog::{Auth, Operation};
 use wire::credentials::{KeySecret, UpstreamCredentials, UpstreamId};
@@ -220,7 +219,7 @@ async fn calls_have_the_providers_key_and_a_signature_and_share_a_connection() {
     ))
     .await;
     assert_eq!(setup.record(&setup.chat("hi").await).await["guardrails"][0]["error"], "credentials");
-    let secrets = [("a", format!("whsec_{}", BASE64_STANDARD.encode([7; 32]))), ("b", "sesame".to_owned())];
+    let secrets = [("a", format!("whsec_{}", base64::encode([7; 32]))), ("b", "sesame".to_owned())];
     let keys = secrets
         .map(|(name, secret)| (name.parse().unwrap(), KeySecret { version: [0; 12], secret: Some(secret) }));
     let issued = UpstreamCredentials { url: setup.guard.url.clone(), auth: Auth::Dialect, keys: keys.into() };
@@ -231,7 +230,7 @@ async fn calls_have_the_providers_key_and_a_signature_and_share_a_connection() {
     let body = &setup.guard.request_bytes()[1];
     let signed =
         [headers["webhook-id"].as_bytes(), headers["webhook-timestamp"].as_bytes(), body].join(&b'.');
-    let signature = BASE64_STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[7; 32]), &signed));
+    let signature = base64::encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[7; 32]), &signed));
     assert_eq!(
         [&headers["x-api-key"], &headers["webhook-signature"]],
         ["sesame", &format!("v1,{signature}")]

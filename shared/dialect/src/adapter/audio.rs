@@ -1,7 +1,6 @@
 //! Audio for mapped APIs. The response text is a transcript or base64-encoded audio.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use bytes::Bytes;
 use serde_json::json;
 
@@ -22,8 +21,7 @@ impl Base64Decoder {
             self.carry.extend(run.bytes().filter(|byte| !byte.is_ascii_whitespace()));
             let rest = self.carry.split_off(self.carry.len() / 4 * 4);
             out.extend(
-                STANDARD
-                    .decode(std::mem::replace(&mut self.carry, rest))
+                base64::decode(std::mem::replace(&mut self.carry, rest))
                     .map_err(|_no_base64| StreamReadError::Malformed)?,
             );
         }

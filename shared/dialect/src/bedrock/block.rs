@@ -1,7 +1,6 @@
 //! Writes the parts of a turn as Bedrock content blocks.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use serde_json::{Value, json};
 
 use crate::adapter::values::object;
@@ -73,7 +72,7 @@ impl BedrockBlockWriter<'_> {
     fn media(&mut self, media: &Media) -> Result<Value, ConversionError> {
         let invalid = |why| ConversionError::new(self.losses.field_path(media_feature(media)), why);
         let source = match &media.source {
-            MediaSource::Bytes(bytes) => object([("bytes", STANDARD.encode(bytes).into())]),
+            MediaSource::Bytes(bytes) => object([("bytes", base64::encode(bytes).into())]),
             MediaSource::Text(text) => return Ok(json!({"text": text})),
             MediaSource::Url(_) | MediaSource::Stored(_) => return Err(invalid(SEND_BYTES)),
         };

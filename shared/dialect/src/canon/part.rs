@@ -1,7 +1,6 @@
 //! The content of a turn: text, media, tool calls, tool results and reasoning.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use bytes::Bytes;
 
 /// One piece of content in a turn.
@@ -110,8 +109,8 @@ impl Media {
         let media_type = self.media_type.as_deref().unwrap_or(default_type);
         match &self.source {
             MediaSource::Url(url) | MediaSource::Stored(url) => url.clone(),
-            MediaSource::Bytes(bytes) => format!("data:{media_type};base64,{}", STANDARD.encode(bytes)),
-            MediaSource::Text(text) => format!("data:{media_type};base64,{}", STANDARD.encode(text)),
+            MediaSource::Bytes(bytes) => format!("data:{media_type};base64,{}", base64::encode(bytes)),
+            MediaSource::Text(text) => format!("data:{media_type};base64,{}", base64::encode(text)),
         }
     }
 }

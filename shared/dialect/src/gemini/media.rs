@@ -1,8 +1,8 @@
 //! Converts media parts: inline bytes, or a URI that the provider fetches or stores.
 
+use base::base64;
 use serde_json::{Map, Value, json};
 
-use super::blob;
 use super::support::feature_support;
 use crate::canon::{ApiFeature, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader};
 
@@ -13,9 +13,10 @@ const STORE_PREFIXES: [&str; 3] = ["gs://", "https://generativelanguage.googleap
 pub(super) fn inline(data: &mut ObjectReader<'_>) -> Result<Media, ConversionError> {
     let media_type = data.string("mimeType")?.filter(|kind| !kind.is_empty());
     let place = data.path("data");
-    let bytes = blob::decode(&data.require_string("data")?).ok_or_else(|| {
-        ConversionError::new(place, "is not base64; send only the encoded bytes, without `data:`")
-    })?;
+    let bytes =
+        base64::decode_any(&data.require_string("data")?).map(bytes::Bytes::from).map_err(|_error| {
+            ConversionError::new(place, "is not base64; send only the encoded bytes, without `data:`")
+        })?;
     let text = media_type.as_deref().is_some_and(|kind| kind.starts_with("text/"));
     let source = match std::str::from_utf8(&bytes) {
         Ok(decoded) if text => MediaSource::Text(decoded.to_owned()),
@@ -66,8 +67,8 @@ pub(super) fn write(media: &Media, losses: &mut LossReport) -> Result<Value, Con
     }
     let known = media_type.as_deref();
     let data = match source {
-        MediaSource::Bytes(bytes) => (known.or_else(|| sniff_media_type(bytes)), blob::encode(bytes)),
-        MediaSource::Text(text) => (known.or(Some("text/plain")), blob::encode(text.as_bytes())),
+        MediaSource::Bytes(bytes) => (known.or_else(|| sniff_media_type(bytes)), base64::encode(bytes)),
+        MediaSource::Text(text) => (known.or(Some("text/plain")), base64::encode(text.as_bytes())),
         MediaSource::Url(uri) | MediaSource::Stored(uri) => return Ok(file_part(uri, known)),
     };
     match data {
@@ -90,7 +91,7 @@ fn file_part(uri: &str, media_type: Option<&str>) -> Value {
 pub(super) fn write_output(media: &Media) -> Option<Value> {
     let MediaSource::Bytes(bytes) = &media.source else { return None };
     let kind = media.media_type.as_deref().or_else(|| sniff_media_type(bytes))?;
-    Some(json!({"inlineData": {"mimeType": kind, "data": blob::encode(bytes)}}))
+    Some(json!({"inlineData": {"mimeType": kind, "data": base64::encode(bytes)}}))
 }
 
 pub(super) const fn facet(media: &Media) -> ApiFeature {

@@ -3,8 +3,7 @@
 //! Many chat clients drop unknown fields but keep the id of a tool call, and Gemini CLI drops thoughts but keeps the
 //! signature of a function call. A bundle is base64, which both fields accept.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base::base64;
 use serde::{Deserialize, Serialize};
 
 use crate::canon::{ChatTurn, ContentPart};
@@ -33,13 +32,13 @@ impl ReasoningBundle {
 
     /// Returns the bundle as a Gemini `thoughtSignature`.
     pub(super) fn to_signature(&self) -> String {
-        STANDARD.encode(self.to_bytes())
+        base64::encode(self.to_bytes())
     }
 
     /// Appends the bundle to the id of a tool call.
     pub(super) fn append_to_id(&self, id: &mut String) {
         id.push_str(ID_SEPARATOR);
-        URL_SAFE_NO_PAD.encode_string(self.to_bytes(), id);
+        id.push_str(&base64::encode_url(self.to_bytes()));
     }
 
     fn to_bytes(&self) -> Vec<u8> {
@@ -53,7 +52,7 @@ impl ReasoningBundle {
     /// a bundle; one that the client damaged or truncated reads as empty.
     pub(super) fn read(text: &str) -> Option<Self> {
         let encoded = text.strip_prefix(MARKER)?.trim_end_matches('=').replace('+', "-").replace('/', "_");
-        let bytes = URL_SAFE_NO_PAD.decode(encoded).unwrap_or_default();
+        let bytes = base64::decode_url(encoded).unwrap_or_default();
         Some(serde_json::from_slice(&bytes).unwrap_or_default())
     }
 

@@ -3,8 +3,7 @@
 //! A forged header cannot shorten the bound arbitrarily, because rates are capped at [`MAX_BYTES_PER_S`]. Audio that is
 //! not inline has no known duration.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 
 /// The highest plausible data rate: eight channels of 32 bits at 192 kHz.
 const MAX_BYTES_PER_S: u64 = 192_000 * 8 * 4;
@@ -52,7 +51,7 @@ impl AudioInput {
         let head = data.get(..data.len().min(HEADER_BASE64_CHARS) / 4 * 4).unwrap_or_default();
         // Google's clients use the URL-safe alphabet.
         let head = head.replace('-', "+").replace('_', "/");
-        Self::from_file(&STANDARD.decode(head).unwrap_or_default(), bytes)
+        Self::from_file(&base64::decode(head).unwrap_or_default(), bytes)
     }
 
     /// One recording whose duration has been measured.
@@ -230,7 +229,7 @@ mod tests {
     fn part(bytes: &[u8]) -> String {
         format!(
             r#"{{"type":"input_audio","input_audio":{{"data":"{}","format":"wav"}}}}"#,
-            STANDARD.encode(bytes)
+            base64::encode(bytes)
         )
     }
 

@@ -3,8 +3,7 @@
 //! OpenAI's clients request base64 by default, which encodes little-endian 32-bit floats. Upstreams are asked for
 //! numbers, which every compatible server supports; both forms are read.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -146,7 +145,7 @@ fn vector(encoded: EncodedVector) -> Option<Vec<f32>> {
     let numbers = match encoded {
         EncodedVector::Numbers(numbers) => numbers,
         EncodedVector::Text(text) => {
-            let bytes = STANDARD.decode(text).ok().filter(|bytes| bytes.len() % 4 == 0)?;
+            let bytes = base64::decode(text).ok().filter(|bytes| bytes.len() % 4 == 0)?;
             bytes.as_chunks().0.iter().copied().map(f32::from_le_bytes).collect()
         }
     };
@@ -161,7 +160,7 @@ pub fn write_embeddings(embeddings: &EmbeddingsResponse, encoding: VectorEncodin
             VectorEncoding::Float => Value::from(vector.as_slice()),
             VectorEncoding::Base64 => {
                 let bytes: Vec<u8> = vector.iter().flat_map(|number| number.to_le_bytes()).collect();
-                STANDARD.encode(bytes).into()
+                base64::encode(bytes).into()
             }
         };
         json!({"object": "embedding", "index": index, "embedding": embedding})

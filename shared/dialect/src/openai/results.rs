@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use base::base64;
 use base::{Tokens, Usage};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use wire::catalog::Operation;
@@ -109,7 +108,7 @@ pub fn response_to_stream(operation: Operation, body: &[u8], with_usage: bool) -
         Operation::Speech => {
             let deltas = body
                 .chunks(48 * 1024)
-                .map(|piece| json!({"type": "speech.audio.delta", "audio": STANDARD.encode(piece)}));
+                .map(|piece| json!({"type": "speech.audio.delta", "audio": base64::encode(piece)}));
             deltas.chain([json!({"type": "speech.audio.done"})]).collect()
         }
         Operation::Transcriptions | Operation::Translations => {

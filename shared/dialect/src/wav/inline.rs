@@ -1,8 +1,7 @@
 //! Checks and converts audio inside a chat request. Every API carries it as a base64 JSON string, so it is found
 //! without knowing the API.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use bytes::Bytes;
 use memchr::{memchr, memmem};
 use wire::catalog::schema::WavSpec;
@@ -44,7 +43,7 @@ pub fn convert_inline_audio(
         let converted =
             [conversion.header(), conversion.convert(file.get(from..to).unwrap_or_default())].concat();
         out.extend_from_slice(json.get(copied..=start).unwrap_or_default());
-        out.extend_from_slice(STANDARD.encode(converted).as_bytes());
+        out.extend_from_slice(base64::encode(converted).as_bytes());
         copied = end;
     }
     if found < recordings {
@@ -61,5 +60,5 @@ pub fn convert_inline_audio(
 fn decode_wav_string(json: &[u8], start: usize) -> Option<(usize, Vec<u8>)> {
     let end = start + 1 + memchr(b'"', json.get(start + 1..)?)?;
     let text: String = serde_json::from_slice(json.get(start..=end)?).ok()?;
-    Some((end, STANDARD.decode(text.replace(['\r', '\n'], "")).ok().filter(|file| is_wav(file))?))
+    Some((end, base64::decode(text.replace(['\r', '\n'], "")).ok().filter(|file| is_wav(file))?))
 }

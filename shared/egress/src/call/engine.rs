@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use base::base64;
 use base::{Code, Mono};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use dialect::history::RefusalText;
 use http::{Response, StatusCode};
@@ -152,7 +151,7 @@ impl EngineFields {
         let mut members = RawObject::parse(body)?;
         if let Some(mut salt) = self.salt {
             salt.update(members.get(SALT).unwrap_or_default());
-            members.set(SALT, json::quoted(&URL_SAFE_NO_PAD.encode(salt.sign())));
+            members.set(SALT, json::quoted(&base64::encode_url(salt.sign())));
         }
         if self.removes_priority {
             members.remove(PRIORITY);

@@ -6,9 +6,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base::base64;
 use base::{Code, Mono, Name};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, Request};
 use memchr::memmem;
 use runtime::{Host, Lock};
@@ -201,7 +200,7 @@ impl MessageDraft {
                 .map(|(name, value)| (name.clone(), mask_text(value, secrets)))
                 .collect(),
             base64: text.is_none(),
-            body: text.map_or_else(|| STANDARD.encode(&body), str::to_owned),
+            body: text.map_or_else(|| base64::encode(&body), str::to_owned),
             bytes: self.bytes,
             truncated,
         }

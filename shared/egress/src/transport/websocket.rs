@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use bytes::Bytes;
 use dialect::framing::lines;
 use futures_util::stream::{self, SplitSink, Stream};
@@ -40,8 +39,10 @@ pub type Uplink = mpsc::Sender<Bytes>;
 
 /// Computes `Sec-WebSocket-Accept` for a handshake key (§4.2.2).
 pub fn accept_key(key: &[u8]) -> String {
-    STANDARD
-        .encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"].concat()))
+    base64::encode(digest(
+        &SHA1_FOR_LEGACY_USE_ONLY,
+        &[key, b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"].concat(),
+    ))
 }
 
 /// Wraps an upgraded connection. `limit` is the maximum message size in bytes.
@@ -66,7 +67,7 @@ pub(crate) async fn open(
     stream: ByteStream,
     mut request: Request<()>,
 ) -> Result<Result<UpgradedSocket, Response<RawBody>>, UpstreamFault> {
-    let key = STANDARD.encode(host.random_u128().to_le_bytes());
+    let key = base64::encode(host.random_u128().to_le_bytes());
     let headers = request.headers_mut();
     headers.remove(CONTENT_TYPE);
     headers.extend(

@@ -7,8 +7,7 @@
 use std::ops::Bound::{self, Excluded, Unbounded};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base::base64;
 
 use super::{Gateway, Request};
 use crate::access::ItemKind;
@@ -38,12 +37,12 @@ struct Cursor {
 
 impl Cursor {
     fn encode(server: &ServerName, name: &str) -> String {
-        URL_SAFE_NO_PAD.encode(format!("{server}/{name}"))
+        base64::encode_url(format!("{server}/{name}"))
     }
 
     fn decode(text: &str) -> Option<Self> {
         (text.len() <= MAX_CURSOR_BYTES).then_some(())?;
-        let decoded = String::from_utf8(URL_SAFE_NO_PAD.decode(text).ok()?).ok()?;
+        let decoded = String::from_utf8(base64::decode_url(text).ok()?).ok()?;
         let (server, name) = decoded.split_once('/')?;
         Some(Self { server: server.parse().ok()?, name: name.to_owned() })
     }

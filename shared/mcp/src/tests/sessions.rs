@@ -1,7 +1,6 @@
 //! Sealed session ids, and the messages that need a session.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base::base64;
 
 use super::*;
 
@@ -41,12 +40,12 @@ fn a_session_is_valid_on_any_node_for_its_key_and_endpoint_until_it_expires() {
 fn a_session_id_with_any_byte_changed_is_unknown() {
     let fixture = Fixture::new();
     let ping = fixture.in_session("ping", json!({}));
-    let sealed = URL_SAFE_NO_PAD.decode(fixture.open_session().as_str()).unwrap();
+    let sealed = base64::decode_url(fixture.open_session().as_str()).unwrap();
     for position in 0..sealed.len() {
         let mut changed = sealed.clone();
         changed[position] ^= 1;
         assert_eq!(
-            fixture.reply(&ping.clone().header("mcp-session-id", &URL_SAFE_NO_PAD.encode(changed))).0,
+            fixture.reply(&ping.clone().header("mcp-session-id", &base64::encode_url(changed))).0,
             404
         );
     }
@@ -71,7 +70,7 @@ fn session_ids_and_arguments_appear_in_no_debug_output() {
 
     assert_eq!(header(&forwarded.0, "mcp-session-id"), Some("s3cret"));
     assert!(!output.contains("s3cret") && !output.contains(id.as_str()), "{output}");
-    assert!(!String::from_utf8_lossy(&URL_SAFE_NO_PAD.decode(id.as_str()).unwrap()).contains("s3cret"));
+    assert!(!String::from_utf8_lossy(&base64::decode_url(id.as_str()).unwrap()).contains("s3cret"));
 }
 
 #[test]

@@ -80,10 +80,9 @@ fn facts(fields: &mut FieldReader<'_, '_>, given: &BTreeMap<String, Json>) -> Op
 }
 
 fn instant(value: &Json) -> Result<WallMs, String> {
-    let time = value.as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
-    let millis = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
-    millis
-        .map(WallMs::from_millis)
+    value
+        .as_str()
+        .and_then(WallMs::parse)
         .ok_or_else(|| "must be a time with its offset, such as 2026-03-02T14:00:00+08:00".to_owned())
 }
 

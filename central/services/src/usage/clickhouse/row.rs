@@ -2,7 +2,6 @@
 
 use base::{Era, ServiceTier, Usage, WallMs};
 use serde::Serialize;
-use time::OffsetDateTime;
 use usage_store::{Dimension, Dimensions, PositionedReceipt};
 use wire::ledger::Charge;
 
@@ -146,7 +145,5 @@ fn charge_column(charge: &Charge) -> ChargeColumn {
 
 /// Formats the UTC date of an instant.
 pub(in crate::usage) fn day(at: WallMs) -> String {
-    let seconds = i64::try_from(at.as_millis() / 1_000).unwrap_or_default();
-    let date = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH).date();
-    format!("{:04}-{:02}-{:02}", date.year(), u8::from(date.month()), date.day())
+    at.timestamp().strftime("%F").to_string()
 }

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
-use data_encoding::BASE64;
+use base::base64;
 use ring::{digest, hmac, pbkdf2};
 
 use super::SaslMechanism;
@@ -36,7 +36,7 @@ impl ScramClient {
         let challenge = std::str::from_utf8(challenge).ok()?;
         let field = |name: &str| challenge.split(',').find_map(|part| part.strip_prefix(name));
         let nonce = field("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
-        let salt = BASE64.decode(field("s=")?.as_bytes()).ok()?;
+        let salt = base64::decode(field("s=")?.as_bytes()).ok()?;
         let iterations = field("i=")?.parse::<u32>().ok().filter(|count| ITERATIONS.contains(count))?;
         let (derivation, mac) = match self.mechanism {
             SaslMechanism::ScramSha512 => (pbkdf2::PBKDF2_HMAC_SHA512, hmac::HMAC_SHA512),
@@ -57,8 +57,8 @@ impl ScramClient {
             client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, mask)| key ^ mask).collect();
         let verifier = sign(sign(&salted, "Server Key").as_ref(), &transcript);
         Some((
-            format!("{without_proof},p={}", BASE64.encode(&proof)),
-            format!("v={}", BASE64.encode(verifier.as_ref())),
+            format!("{without_proof},p={}", base64::encode(&proof)),
+            format!("v={}", base64::encode(verifier.as_ref())),
         ))
     }
 }

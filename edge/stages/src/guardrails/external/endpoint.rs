@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use base::base64;
 use bytes::Bytes;
 use egress::{FetchError, FetchErrorKind, Origin};
 use guardrails::external::litellm::API_KEY_HEADER;
@@ -120,9 +119,8 @@ impl GuardCheck<'_> {
 
 /// A signature of Standard Webhooks; `None` if `secret` is not Base64.
 fn sign(secret: &str, message: &str, timestamp: u64, body: &[u8]) -> Option<String> {
-    let mut mac =
-        hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &BASE64_STANDARD.decode(secret).ok()?));
+    let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &base64::decode(secret).ok()?));
     mac.update(format!("{message}.{timestamp}.").as_bytes());
     mac.update(body);
-    Some(format!("v1,{}", BASE64_STANDARD.encode(mac.sign())))
+    Some(format!("v1,{}", base64::encode(mac.sign())))
 }

@@ -1,7 +1,6 @@
 //! Reads content blocks as canonical parts.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use json::tree::{Json, object};
 use serde_json::Value;
 
@@ -197,8 +196,7 @@ fn source(
 
 fn bytes(source: &mut ObjectReader<'_>) -> Result<Vec<u8>, ConversionError> {
     let data = source.require_string("data")?;
-    STANDARD
-        .decode(&data)
+    base64::decode(&data)
         .map_err(|error| ConversionError::new(source.path("data"), format!("is not base64: {error}")))
 }
 

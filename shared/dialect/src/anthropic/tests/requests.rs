@@ -1,5 +1,4 @@
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 
 use super::*;
 use crate::canon::{
@@ -230,7 +229,7 @@ fn every_block_arrives_or_is_refused_by_its_place() {
 fn media_keep_their_own_type() {
     let sent_as = |part: ContentPart| sent(&call_of(vec![turn(ChatRole::User, vec![part])]));
     let source = |part| sent_as(part).unwrap().0["messages"][0]["content"][0]["source"].clone();
-    let webp = STANDARD.decode("UklGRgAAAABXRUJQ").unwrap();
+    let webp = base64::decode("UklGRgAAAABXRUJQ").unwrap();
     for media_type in [Some("image/webp"), Some("IMAGE/WEBP"), None] {
         let image = media(MediaKind::Image, MediaSource::Bytes(webp.clone().into()), media_type);
         assert_eq!(

@@ -1,7 +1,6 @@
 //! Writes canonical parts as content blocks.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use json::tree::{Json, object, parse_object};
 use serde_json::{Value, json};
 
@@ -172,7 +171,7 @@ fn image(
             let declared = media_type.map(str::to_ascii_lowercase);
             let known = declared.or_else(|| sniff_image_type(bytes).map(str::to_owned));
             let media_type = known.ok_or_else(|| invalid(UNKNOWN_IMAGE))?;
-            Ok(json!({"type": "base64", "media_type": media_type, "data": STANDARD.encode(bytes)}))
+            Ok(json!({"type": "base64", "media_type": media_type, "data": base64::encode(bytes)}))
         }
         MediaSource::Url(url) => Ok(json!({"type": "url", "url": url})),
         MediaSource::Stored(id) => Ok(json!({"type": "file", "file_id": id})),
@@ -214,7 +213,7 @@ fn document_bytes(bytes: &[u8], media_type: Option<&str>) -> Option<Value> {
         None => (bytes.starts_with(b"%PDF"), true),
     };
     if pdf {
-        let data = STANDARD.encode(bytes);
+        let data = base64::encode(bytes);
         return Some(json!({"type": "base64", "media_type": "application/pdf", "data": data}));
     }
     std::str::from_utf8(bytes).ok().filter(|_value| text).map(plain_text_source)

@@ -1,7 +1,7 @@
 //! Calls that are converted to another API.
 
 use ClientApi::{Anthropic as Messages, Openai as Chat};
-use base64::Engine as _;
+use base::base64;
 use proptest::prelude::*;
 use wire::catalog::traits::{CharacterSet, Keyword as _};
 
@@ -203,9 +203,7 @@ fn a_forced_tool_call_is_rejected_by_name_where_the_model_has_none() {
 #[test]
 fn the_bytes_of_an_image_decide_its_type() {
     let image = |url: &str| json!({"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": url}}]}]});
-    let webp = |bytes: &[u8]| {
-        image(&format!("data:image/webp;base64,{}", base64::prelude::BASE64_STANDARD.encode(bytes)))
-    };
+    let webp = |bytes: &[u8]| image(&format!("data:image/webp;base64,{}", base64::encode(bytes)));
     let sent = convert(Chat, &webp(b"GIF89a"), Dialect::Anthropic, "m");
     assert_eq!(sent.body["messages"][0]["content"][0]["source"]["media_type"], "image/gif");
     for (bytes, dialect, named) in

@@ -1,7 +1,6 @@
 //! Corrects the declared type of a passthrough call's inline images to the type that their first bytes show.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use json::IndexedJson;
 
 use super::editor::{JsonEditor, ObjectView};
@@ -91,6 +90,6 @@ fn wrong_url_type(url: &[u8]) -> Option<&'static str> {
 }
 
 fn image_type(base64: &[u8]) -> Option<&'static str> {
-    let head = STANDARD.decode(base64.get(..HEAD_LENGTH).unwrap_or(base64)).ok()?;
+    let head = base64::decode(base64.get(..HEAD_LENGTH).unwrap_or(base64)).ok()?;
     crate::fit::type_of_bytes(&head).filter(|found| found.starts_with("image/"))
 }

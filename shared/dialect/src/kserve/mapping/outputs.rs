@@ -1,7 +1,6 @@
 //! Converts a model's output tensors to JSON.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use serde_json::{Value, json};
 use tensors::elements;
 use wire::catalog::policy::inference::{OutputBinding, OutputFormat, TensorMapping};
@@ -46,12 +45,12 @@ fn to_json(tensor: &InferTensor, format: OutputFormat) -> Option<String> {
             nest(&[count.try_into().ok()?], &mut all.map(|element| seconds(word(element?)?)))
         }
         OutputFormat::Base64 if datatype != Datatype::Bytes => {
-            Some(json!(STANDARD.encode(&tensor.data)).to_string())
+            Some(json!(base64::encode(&tensor.data)).to_string())
         }
         OutputFormat::Scalar | OutputFormat::Json | OutputFormat::Base64 if count != 1 => None,
         OutputFormat::Scalar => word(all.next()??),
         OutputFormat::Json => json::whole_value(all.next()??).map(str::to_owned),
-        OutputFormat::Base64 => Some(json!(STANDARD.encode(all.next()??)).to_string()),
+        OutputFormat::Base64 => Some(json!(base64::encode(all.next()??)).to_string()),
     }
 }
 

@@ -1,7 +1,6 @@
 //! Reads a message's content: a string or an array of parts.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use json::tree::Json;
 
 use crate::canon::{
@@ -160,7 +159,6 @@ pub(crate) fn data_url(place: &str, url: &str) -> Result<Option<(String, Vec<u8>
 }
 
 pub(crate) fn decode_base64(place: &str, data: &str) -> Result<Vec<u8>, ConversionError> {
-    STANDARD
-        .decode(data.trim())
+    base64::decode(data.trim())
         .map_err(|error| ConversionError::new(place, format!("is not base64: {error}")))
 }

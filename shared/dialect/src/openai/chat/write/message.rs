@@ -1,7 +1,6 @@
 //! Writes the system prompt and the turns as messages.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use json::tree::{Json, Object, object};
 use serde_json::{Value, json};
 
@@ -303,7 +302,7 @@ fn audio(media: &Media) -> Result<Value, ConversionError> {
     };
     match &media.source {
         MediaSource::Bytes(bytes) => Ok(
-            json!({"type": "input_audio", "input_audio": {"data": STANDARD.encode(bytes), "format": format}}),
+            json!({"type": "input_audio", "input_audio": {"data": base64::encode(bytes), "format": format}}),
         ),
         MediaSource::Url(_) | MediaSource::Stored(_) | MediaSource::Text(_) => {
             Err(ConversionError::new("messages", "contains an audio URL; send the bytes inline"))

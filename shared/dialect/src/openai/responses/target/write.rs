@@ -1,7 +1,6 @@
 //! Writes a canonical call as a Responses request.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base::base64;
 use json::tree::{Json, members, object};
 use serde_json::{Value, json};
 
@@ -168,7 +167,7 @@ fn media(media: &Media) -> Value {
     let (url, inline) = match &media.source {
         MediaSource::Bytes(bytes) => {
             let kind = media.media_type.as_deref().unwrap_or("application/octet-stream");
-            (format!("data:{kind};base64,{}", STANDARD.encode(bytes)), true)
+            (format!("data:{kind};base64,{}", base64::encode(bytes)), true)
         }
         MediaSource::Url(url) | MediaSource::Stored(url) | MediaSource::Text(url) => (url.clone(), false),
     };
