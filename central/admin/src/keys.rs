@@ -1,34 +1,34 @@
 //! Admin handlers that mint and rotate API keys. A secret exists only in the response that issues it.
 
 pub(super) mod list;
-pub(super) mod secret;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use base::{Name, WallMs};
-use central_api::{self as api, routes};
+use base::{KeyHash, Name, TenantName, WallMs};
+use central_api as api;
+use central_api::routes;
 use central_consensus::Consensus;
 use central_core::access::Permission;
 use central_core::catalog::limits::check_size;
-use central_core::keys::{self, KeyDefinition, Rotation, TenantDefinition};
+use central_core::keys::{self, KeyDefinition, NewSecret, Rotation, TenantDefinition};
 use central_core::{CatalogChange, Command};
-use runtime::Lock;
+use ring::digest::{SHA256, digest};
+use runtime::{Host, Lock};
 use serde_json::{Map, Value, json};
 use settings::{SettingError, redact};
-use wire::catalog::{Catalog, CatalogObject, Change, Key, MintRecord, ObjectId};
+use wire::catalog::{Catalog, CatalogObject, Change, Key, MintRecord, ObjectId, RequestDigest};
 
-use super::auth::actor::Actor;
-use super::http::error::AdminError;
-use super::http::extract::{JsonBody, OptionalJsonBody, PathParams};
-use super::http::routes::RouteTable;
-use super::members::audit;
-use super::propose::ChangeStep;
-use super::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 use crate::access::authorize_mint;
-use secret::{GeneratedSecret, request_digest};
+use crate::auth::actor::Actor;
+use crate::http::error::AdminError;
+use crate::http::extract::{JsonBody, OptionalJsonBody, PathParams};
+use crate::http::routes::RouteTable;
+use crate::members::audit;
+use crate::propose::ChangeStep;
+use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
 const DEFAULT_OVERLAP_S: u64 = 3_600;
 const MAX_OVERLAP_S: u64 = 30 * 86_400;
@@ -40,6 +40,9 @@ const MAX_LIFETIME: Duration = Duration::from_secs(36_525 * 86_400);
 const MAX_MODELS: usize = 256;
 /// Maximum size of a request in bytes, which bounds the parsing that is done on the async threads.
 const MAX_REQUEST_BYTES: usize = 64 * 1024;
+const PREFIX: &str = "sk-portolan-";
+/// Maximum length of an idempotency ID, in characters.
+const MAX_ID_CHARS: usize = 128;
 
 /// The changes that issue a secret; `None` if an earlier request has made them.
 pub(super) type IssuePlan = Result<Option<Vec<Change>>, AdminError>;
@@ -341,6 +344,44 @@ pub(super) fn object(value: Value) -> Map<String, Value> {
     if let Value::Object(fields) = value { fields } else { Map::new() }
 }
 
+/// A new secret. It has no `Debug`, so that it reaches no log.
+pub(crate) struct GeneratedSecret {
+    text: String,
+    stored: NewSecret,
+}
+
+impl GeneratedSecret {
+    pub(crate) fn new(host: &Host) -> Self {
+        Self::of_bits(host.random_u128(), host.random_u128())
+    }
+
+    fn of_bits(high: u128, low: u128) -> Self {
+        let body = format!("{PREFIX}{high:032x}{low:032x}");
+        let checksum = crc32c::crc32c(body.as_bytes());
+        let text = format!("{body}{checksum:08x}");
+        let hash = KeyHash::of_digest(digest(&SHA256, text.as_bytes()).as_ref());
+        Self { text, stored: NewSecret { hash, hint: format!("{:04x}", checksum & 0xffff) } }
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The parts that central keeps.
+    pub(crate) const fn stored(&self) -> &NewSecret {
+        &self.stored
+    }
+}
+
+/// The stored form of an idempotency ID. It includes the tenant, so that tenants cannot take each other's IDs.
+fn request_digest(tenant: &TenantName, id: &str) -> Result<RequestDigest, AdminError> {
+    if !(1..=MAX_ID_CHARS).contains(&id.chars().count()) {
+        return Err(AdminError::bad_request(format!("id: must have 1 to {MAX_ID_CHARS} characters")));
+    }
+    let hash = digest(&SHA256, format!("{tenant}/{id}").as_bytes());
+    Ok(RequestDigest(hash.as_ref().first_chunk().copied().unwrap_or_default()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -376,5 +417,22 @@ mod tests {
         let fault = |ms| expiry_fault(WallMs::from_millis(1_800_000_000_000), WallMs::from_millis(ms));
         assert_eq!(fault(1_577_836_800_000), Some("the expiry is in the past; give a later time"));
         assert!(fault(1_900_000_000).unwrap().contains("in milliseconds"));
+    }
+
+    #[test]
+    fn a_secret_has_the_prefix_all_bits_and_their_checksum_and_messages_hide_it() {
+        let secret = GeneratedSecret::of_bits(1, u128::MAX);
+        let (body, checksum) = secret.text().split_at(PREFIX.len() + 64);
+        assert_eq!(body, format!("sk-portolan-{}1{}", "0".repeat(31), "f".repeat(32)));
+        assert_eq!(u32::from_str_radix(checksum, 16), Ok(crc32c::crc32c(body.as_bytes())));
+        assert_eq!(secret.stored().hint, checksum[4..]);
+        assert_eq!(settings::redact(secret.text()), "***");
+    }
+
+    #[test]
+    fn an_id_is_bounded_and_belongs_to_one_tenant() {
+        let of = |tenant: &str, id: &str| request_digest(&tenant.parse().unwrap(), id).ok();
+        assert!(of("a", "1").is_some() && of("a", "1") != of("b", "1") && of("a", "1") != of("a", "2"));
+        assert_eq!([of("a", ""), of("a", &"1".repeat(129))], [None, None]);
     }
 }

@@ -9,7 +9,7 @@ use central_core::access::Permission;
 use central_core::model_facts::{self, Service};
 use central_core::{ReplicatedState, plan, yaml};
 use serde_json::Value;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::ProxyChoice;
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};

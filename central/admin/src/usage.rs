@@ -6,33 +6,34 @@ mod calendar;
 mod corrections;
 mod export;
 mod filters;
-mod lifetime;
 mod report;
 mod reprice;
 mod spend;
 mod store;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Extension;
 use axum::extract::State;
-use base::{RequestId, UserHash, WallMs};
+use base::{RequestId, Tokens, UserHash, WallMs};
+use central_api as api;
+use central_api::routes;
 use central_core::access::{Permission, Reach};
 use central_core::keys::personal::NAME_PREFIX;
+use central_core::{ReplicatedState, UsageKey, UsageTotal};
+use central_services::usage::{Freshness, ReportedModels};
 use jiff::Timestamp;
 use ring::digest;
 use usage_store::{DAY_MS, Dimension, HOUR_MS, ListingCursor, ReceiptQuery, UsageFilter, UsageQuery};
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::{Catalog, Key, Tenant};
 
-pub(super) use self::report::totals;
-use central_api::{self as api, routes};
-use central_services::usage::Freshness;
+use crate::http::error::AdminError;
+use crate::http::extract::QueryParams;
+use crate::http::routes::{Route, RouteTable};
+use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState};
 
-use super::http::error::AdminError;
-use super::http::extract::QueryParams;
-use super::http::routes::{Route, RouteTable};
-use super::{ActorExtension, ApiResult, Json, SharedState};
+pub(super) use report::totals;
 
 /// Default and maximum number of receipts per page.
 const RECEIPT_LIMITS: (usize, usize) = (100, 1_000);
@@ -93,7 +94,7 @@ pub(super) async fn receipts(
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::ReceiptsResponse> {
     let reach = by.grants.reach(Permission::ReadUsage);
-    let catalog = admin.consensus.read(central_core::ReplicatedState::shared_catalog);
+    let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     let params = UsageParams::parse(&pairs, admin.host.wall())?.authorized(&reach, &catalog)?;
     if !params.by.is_empty() {
         return Err(AdminError::bad_request("by is only valid for GET /v1/usage"));
@@ -295,6 +296,52 @@ pub(super) fn visible(reach: &Reach, mut row: api::ReceiptRow) -> api::ReceiptRo
         row.values.extend(MESH_DIMENSIONS.map(|hidden| (hidden, None)));
     }
     row
+}
+
+/// One row for each key and model, followed by one for its corrections. They come from the replicated state, and so need no
+/// usage store.
+async fn lifetime_totals(admin: &AdminState, reach: &Reach) -> Result<Vec<api::UsageRow>, AdminError> {
+    admin.consensus.read_index().await?;
+    admin.usage.await_staged(&admin.consensus).await;
+    let state = admin.consensus.read(ReplicatedState::clone);
+    let reach = reach.clone();
+    admin.compute(move || rows(&state, &reach)).await
+}
+
+fn rows(state: &ReplicatedState, reach: &Reach) -> Vec<api::UsageRow> {
+    let of_receipts = state
+        .usage()
+        .totals()
+        .map(|(who, total)| (who.clone(), false, *total, i64::try_from(total.cost.0).unwrap_or(i64::MAX)));
+    let corrections = state
+        .corrections()
+        .rows()
+        .map(|row| (UsageKey::of(&row.like), true, UsageTotal::default(), row.amount));
+    let models = ReportedModels::of(state.catalog());
+    let mut rows = BTreeMap::new();
+    for (who, correction, total, cost) in of_receipts.chain(corrections) {
+        if !reach.includes_id(&who.tenant, state.catalog()) {
+            continue;
+        }
+        let model = who.model.and_then(|name| models.name(name.as_str()).parse().ok());
+        let who = UsageKey { model, ..who };
+        let row = rows.entry((who.clone(), correction)).or_insert_with(|| api::UsageRow {
+            tenant: who.tenant.name,
+            app: who.app,
+            key: who.key,
+            model: who.model,
+            correction,
+            calls: 0,
+            input: Tokens(0),
+            output: Tokens(0),
+            cost: 0,
+        });
+        row.calls = row.calls.saturating_add(total.calls);
+        row.input = row.input.saturating_add(total.input);
+        row.output = row.output.saturating_add(total.output);
+        row.cost = row.cost.saturating_add(cost);
+    }
+    rows.into_values().collect()
 }
 
 #[cfg(test)]

@@ -119,13 +119,11 @@ pub use sign_in::{
     FinishLoginRequest, LoginOutcome, SignInIssuer, SignInResponse, StartLoginRequest, StartedLogin,
 };
 pub use spend::{Currency, CurrencyRequest, CurrencyResponse, SpendReport, SpendRow, SpendStep, SpendTotal};
-pub use statement::local_time;
-pub use statement::{csv_cell, csv_dollars};
+pub use statement::{csv_cell, csv_dollars, local_time};
 pub use storage::{AcceptGapsRequest, EdgeDiskRow, GapRow, GapState, MemberStorageRow, StorageResponse};
-pub use usage::utc;
 pub use usage::{
     ChargeRow, ReceiptRow, ReceiptsResponse, RepriceRequest, RepriceResponse, UnknownFilter, UsageGroup,
-    UsageReport, UsageResponse, UsageRow,
+    UsageReport, UsageResponse, UsageRow, utc,
 };
 pub use verification::{
     CheckRow, StatusFeedRow, VerificationRow, VerifyRequest, VerifyResponse, status_name,

@@ -1,12 +1,11 @@
 //! openraft's async runtime on a `Host`: tasks and random numbers come from the host, timers from tokio. One type
 //! serves production and simulation, because openraft fixes it at compile time.
 
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use std::{fmt, io};
 
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;

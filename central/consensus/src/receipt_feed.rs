@@ -6,10 +6,6 @@
 
 mod meter;
 mod pending;
-mod saved;
-
-pub use meter::{SpendMeter, Spender};
-pub use saved::PENDING_FILE;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,11 +21,13 @@ use usage_store::{
     BackfillCursor, BackfillPage, EntryReceipts, PrunePolicy, ReceiptGap, RevisionRange, StoreSize,
     UsageStoreError,
 };
+use wire::codec;
 use wire::ledger::Receipt;
 
 use crate::disk_reserve::DiskReserve;
-use pending::PendingReceipts;
-use saved::SavedFile;
+use pending::{PendingReceipts, SavedReceipts};
+
+pub use meter::{SpendMeter, Spender};
 
 /// Queued receipts from which a store asks for no more: about 20 MB.
 pub const MAX_QUEUED_RECEIPTS: usize = 32_768;
@@ -37,6 +35,8 @@ pub const MAX_QUEUED_RECEIPTS: usize = 32_768;
 pub const MAX_BATCH: usize = 8_192;
 /// How long a snapshot waits for the store before it saves the queue instead.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The file's name in the data directory.
+pub const PENDING_FILE: &str = "usage.pending";
 
 type ReplySender<T> = oneshot::Sender<Result<T, FeedError>>;
 
@@ -232,6 +232,50 @@ impl FeedQueue {
             .clone()
             .or_else(|| status.is_short_of_space.then(|| "its disk is nearly full".to_owned()))
     }
+
+    /// Queues the receipts that an earlier process saved. Only the first successful call does anything.
+    pub async fn load_saved(&self) -> io::Result<()> {
+        let mut file = self.saved.lock().await;
+        if *file != SavedFile::Unread {
+            return Ok(());
+        }
+        match self.host.disk().read(&self.dir.join(PENDING_FILE)).await {
+            Ok(bytes) => {
+                match self.host.compute(move || decode(&bytes)).await.map_err(interrupted)? {
+                    Some(saved) => self.pending.lock().restore(saved),
+                    None => tracing::error!(
+                        "{PENDING_FILE} is damaged; its receipts are fetched from other nodes"
+                    ),
+                }
+                *file = SavedFile::Upto(self.pending.lock().end());
+            }
+            Err(absent) if absent.kind() == io::ErrorKind::NotFound => *file = SavedFile::Absent,
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Makes all unwritten receipts durable.
+    async fn save(&self) -> io::Result<()> {
+        self.load_saved().await?;
+        let mut file = self.saved.lock().await;
+        let saved = self.pending.lock().saved();
+        *file = SavedFile::Upto(self.pending.lock().end());
+        let encoded = self.host.compute(move || codec::encode_state(&saved)).await;
+        let body = encoded.map_err(interrupted)?.map_err(io::Error::other)?;
+        let bytes = [crc32c::crc32c(&body).to_le_bytes().as_slice(), body.as_slice()].concat();
+        runtime::write_atomic(self.host.disk().as_ref(), &self.dir.join(PENDING_FILE), bytes.into()).await
+    }
+
+    /// Removes the file once the store has its receipts. One that stays is harmless.
+    pub async fn remove_saved(&self) {
+        let mut file = self.saved.lock().await;
+        let start = self.pending.lock().start();
+        if matches!(*file, SavedFile::Upto(end) if start.is_none_or(|start| start >= end)) {
+            drop(self.host.disk().remove(&self.dir.join(PENDING_FILE)).await);
+            *file = SavedFile::Absent;
+        }
+    }
 }
 
 /// Concatenates the receipts among `effects`; `None` if there are none.
@@ -245,4 +289,22 @@ fn receipts(effects: &[StateEffect]) -> Option<Arc<Vec<(Name, Receipt)>>> {
         Arc::make_mut(&mut all).extend(more.iter().cloned());
     }
     Some(all)
+}
+
+/// The state of the file of unwritten receipts. It exists only while the usage store is behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SavedFile {
+    Unread,
+    Absent,
+    /// It has no receipts after this entry.
+    Upto(Revision),
+}
+
+fn decode(bytes: &[u8]) -> Option<SavedReceipts> {
+    let (checksum, body) = bytes.split_first_chunk::<4>()?;
+    if crc32c::crc32c(body) == u32::from_le_bytes(*checksum) { codec::decode_state(body).ok() } else { None }
+}
+
+fn interrupted(_gone: runtime::JoinError) -> io::Error {
+    io::ErrorKind::Interrupted.into()
 }

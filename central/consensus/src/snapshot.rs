@@ -4,16 +4,14 @@
 //! the payload u32, length u64, payload. A section with an unknown id is skipped unless the id's top bit is set.
 
 mod file;
-mod pacing;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use central_core::ReplicatedState;
 use wire::codec;
 
-use central_core::ReplicatedState;
+use crate::types::SnapshotMeta;
 
-use super::types::SnapshotMeta;
 pub(crate) use file::SnapshotFile;
-pub(crate) use pacing::SnapshotPacing;
 
 const MAGIC: [u8; 4] = *b"PSNP";
 const FORMAT: u16 = 1;
@@ -22,6 +20,13 @@ const SECTION_HEADER_LEN: usize = 16;
 const MUST_UNDERSTAND: u16 = 0x8000;
 const META: u16 = 0x8001;
 const STATE: u16 = 0x8002;
+/// A snapshot up to this size, in bytes, is written whenever openraft requests one.
+const SMALL_SNAPSHOT_BYTES: usize = 4 * 1024 * 1024;
+/// A larger snapshot is replaced once the log since then reaches its size divided by this. This also bounds the log in
+/// memory.
+const LOG_FRACTION: usize = 4;
+/// Bytes per entry in addition to its payload.
+const ENTRY_OVERHEAD: usize = 256;
 
 /// A snapshot cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -108,6 +113,31 @@ fn section(mut bytes: Bytes, wanted: u16) -> Result<Bytes, SnapshotFormatError> 
     found.ok_or(SnapshotFormatError::Missing(wanted))
 }
 
+/// The size of the last snapshot and of the log applied since, in bytes. openraft requests a snapshot after a fixed number
+/// of entries, which under load would rewrite tens of megabytes every few seconds, on the disk that the log syncs to.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotPacing {
+    snapshot: usize,
+    log: usize,
+}
+
+impl SnapshotPacing {
+    /// Counts an entry with a payload of `bytes`.
+    pub(crate) const fn applied(&mut self, bytes: usize) {
+        self.log = self.log.saturating_add(bytes).saturating_add(ENTRY_OVERHEAD);
+    }
+
+    /// Records that a snapshot of `bytes` was written or read.
+    pub(crate) const fn saved(&mut self, bytes: usize) {
+        *self = Self { snapshot: bytes, log: 0 };
+    }
+
+    /// Whether another snapshot is worth its cost.
+    pub(crate) const fn is_due(&self) -> bool {
+        self.snapshot <= SMALL_SNAPSHOT_BYTES || self.log >= self.snapshot / LOG_FRACTION
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -147,5 +177,19 @@ mod tests {
         let first = HEADER_LEN;
         let second = first + SECTION_HEADER_LEN + codec::encode(&SnapshotMeta::default()).unwrap().len();
         whole.len() > second && [first, second].iter().any(|start| (start + 2..start + 4).contains(&at))
+    }
+
+    #[test]
+    fn a_large_snapshot_waits_for_a_log_in_proportion_and_a_small_one_does_not() {
+        let mut pacing = SnapshotPacing::default();
+        pacing.saved(SMALL_SNAPSHOT_BYTES);
+        assert!(pacing.is_due());
+        pacing.saved(8 * SMALL_SNAPSHOT_BYTES);
+        pacing.applied(SMALL_SNAPSHOT_BYTES);
+        assert!(!pacing.is_due());
+        pacing.applied(SMALL_SNAPSHOT_BYTES);
+        assert!(pacing.is_due());
+        pacing.saved(8 * SMALL_SNAPSHOT_BYTES);
+        assert!(!pacing.is_due());
     }
 }

@@ -5,8 +5,6 @@
 //! space ([`StorageState::Full`]) and nothing is acknowledged. A failed read, write or sync stops the node.
 
 mod memory;
-mod reader;
-mod records;
 mod writer;
 
 use std::fmt::Debug;
@@ -14,24 +12,37 @@ use std::io;
 use std::ops::RangeBounds;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{NodeId, Revision};
+use bytes::Bytes;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
 use runtime::{Host, Lock};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 use wal::{Wal, WalError, WalOptions, WalReader, WalRecord};
+use wire::codec;
 
-use super::types::{LogEntry, LogId, Types, Vote};
 use crate::disk_reserve::DiskReserve;
-use memory::InMemoryLog;
-use records::LogChange;
+use crate::types::{LogEntry, LogId, Types, Vote};
+use memory::{DurableEntry, InMemoryLog};
 use writer::{LogWriter, QueuedWrite, WriteCompletion};
 
 /// Segments are small because the log is short and a purge frees only whole segments.
 const WAL_OPTIONS: WalOptions = WalOptions { segment_bytes: 32 * 1024 * 1024, max_record: 20 * 1024 * 1024 };
 /// Maximum bytes of entries read for one message. At least one entry is always read.
 const MAX_READ_BYTES: usize = 1024 * 1024;
+/// Retries of opening a segment, and the delay between them. A brief shortage of file descriptors must not stop the node.
+const MAX_OPEN_RETRIES: u32 = 60;
+const OPEN_RETRY_DELAY: Duration = Duration::from_secs(1);
+const OWNER: u8 = 1;
+const VOTE: u8 = 2;
+const ENTRY: u8 = 3;
+const TRUNCATE: u8 = 4;
+const PURGE: u8 = 5;
+const COMMITTED: u8 = 6;
 
 /// The state of the disk that holds the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -145,6 +156,40 @@ impl LogStore {
         let write = QueuedWrite::new(&change, done)?;
         memory.apply(change);
         self.writes.send(write).map_err(|_gone| closed())
+    }
+
+    /// Entries in `range`: at most about `bytes` in total, but at least one.
+    async fn read(&self, range: impl RangeBounds<u64> + Clone, bytes: usize) -> io::Result<Vec<LogEntry>> {
+        let mut retries = 0;
+        loop {
+            let selected = self.memory.lock().select(range.clone(), bytes);
+            let Some(first) = selected.evicted.first() else { return Ok(selected.cached) };
+            match self.read_from_disk(&selected.evicted).await {
+                Ok(mut entries) => {
+                    entries.extend(selected.cached);
+                    return Ok(entries);
+                }
+                Err(_purged) if !self.memory.lock().contains(first.log_id) => {}
+                Err(error @ WalError::Open { .. }) if retries < MAX_OPEN_RETRIES => {
+                    retries += 1;
+                    tracing::warn!(%error, "cannot read the Raft log; retrying");
+                    self.host.sleep(OPEN_RETRY_DELAY).await;
+                }
+                Err(error) => return Err(io::Error::other(format!("the Raft log is not readable: {error}"))),
+            }
+        }
+    }
+
+    async fn read_from_disk(&self, wanted: &[DurableEntry]) -> Result<Vec<LogEntry>, WalError> {
+        let mut entries = Vec::with_capacity(wanted.len());
+        while let Some(next) = wanted.get(entries.len()) {
+            for record in self.reader.read_from(next.seq).await? {
+                if let Some(entry) = wanted.get(entries.len()).filter(|entry| entry.seq == record.seq) {
+                    entries.push(decode(&record, entry)?);
+                }
+            }
+        }
+        Ok(entries)
     }
 }
 
@@ -263,5 +308,70 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.write(LogChange::Purge(log_id)).await
+    }
+}
+
+fn decode(record: &WalRecord, expected: &DurableEntry) -> Result<LogEntry, WalError> {
+    let why = match LogChange::decode(record) {
+        Ok(LogChange::Entry(entry)) if entry.log_id == expected.log_id => return Ok(entry),
+        Ok(_other) => format!("it is not the entry {}", expected.log_id),
+        Err(why) => why,
+    };
+    Err(WalError::Read { seq: record.seq, why })
+}
+
+/// One change to the Raft log. A record kind's meaning and encoding never change; a new format gets a new kind.
+#[derive(Clone, Debug)]
+enum LogChange {
+    /// The member that owns the log.
+    Owner(NodeId),
+    /// The newest vote.
+    Vote(Vote),
+    /// An entry appended after the last.
+    Entry(LogEntry),
+    /// Removes the entries after this one.
+    Truncate(Option<LogId>),
+    /// Removes the entries up to this one.
+    Purge(LogId),
+    /// Entries up to this one are committed.
+    Committed(Option<LogId>),
+}
+
+impl LogChange {
+    /// The id of the entry, if the change is one.
+    const fn entry_id(&self) -> Option<LogId> {
+        match self {
+            Self::Entry(entry) => Some(entry.log_id),
+            _other => None,
+        }
+    }
+
+    fn encode(&self) -> Result<(u8, Bytes), codec::CodecError> {
+        fn record<T: Serialize>(kind: u8, value: &T) -> Result<(u8, Bytes), codec::CodecError> {
+            Ok((kind, codec::encode(value)?.into()))
+        }
+        match self {
+            Self::Owner(id) => record(OWNER, id),
+            Self::Vote(vote) => record(VOTE, vote),
+            Self::Entry(entry) => record(ENTRY, entry),
+            Self::Truncate(last) => record(TRUNCATE, last),
+            Self::Purge(last) => record(PURGE, last),
+            Self::Committed(last) => record(COMMITTED, last),
+        }
+    }
+
+    fn decode(record: &WalRecord) -> Result<Self, String> {
+        fn what<T: DeserializeOwned>(record: &WalRecord) -> Result<T, String> {
+            codec::decode(&record.payload).map_err(|error| error.to_string())
+        }
+        match record.kind {
+            OWNER => what(record).map(Self::Owner),
+            VOTE => what(record).map(Self::Vote),
+            ENTRY => what(record).map(Self::Entry),
+            TRUNCATE => what(record).map(Self::Truncate),
+            PURGE => what(record).map(Self::Purge),
+            COMMITTED => what(record).map(Self::Committed),
+            unknown => Err(format!("kind {unknown} is unknown; a newer build wrote it")),
+        }
     }
 }

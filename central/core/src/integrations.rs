@@ -3,8 +3,7 @@
 //! A secret is stored under its destination. An integration that moves has no secret until one is given, so nobody can
 //! read a secret by changing an address, and a rollback finds the one that was given for the earlier address.
 
-use base::Name;
-use base::base64;
+use base::{Name, base64};
 use serde::{Deserialize, Serialize};
 use wire::catalog::integration::{Integration, WebhookFormat};
 use wire::catalog::{Catalog, ObjectId};

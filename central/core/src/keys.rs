@@ -4,22 +4,21 @@
 //! compare-and-swap of the objects that it touches, so it conflicts neither with changes of other keys nor with a planned
 //! `apply`. A rollback leaves minted objects as they are.
 
-mod expiries;
 mod mint;
 mod owners;
 pub mod personal;
 mod records;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use base::Name;
+use base::{KeyHash, Name, Stamp, WallMs};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectId, Owner};
+use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Change, Key, ObjectId, Owner};
 
-use crate::Command;
 use crate::collect::CollectOrdered as _;
-pub(crate) use expiries::expiring;
-pub use expiries::lost_expiries;
+use crate::recovery::RECOVERY_AUTHOR;
+use crate::{Command, EpochHistory};
+
 pub use mint::{KeyDefinition, NewSecret, Rotation, mint, rotate};
 pub use owners::{TenantDefinition, with_owners};
 pub(crate) use owners::{stamp_new_secrets, tenant_parts};
@@ -161,4 +160,46 @@ pub(crate) fn overwrites_minted(current: &Catalog, next: &Catalog) -> bool {
     let mut budgets = current.budgets.diff(&next.budgets).filter_map(|budget| budget.old.zip(budget.new));
     keys.any(|(old, new)| old.hash != new.hash && is_minted(ObjectId::Key(old.name.clone())))
         || budgets.any(|(old, new)| old.id != new.id && is_minted(ObjectId::Budget(old.name.clone())))
+}
+
+/// The secrets that expire earlier at an edge, whose configuration has `stamp`, than in `catalog`.
+///
+/// A key that is known to have changed after that stamp is left out, because the edge may lack an extension. Where the
+/// records no longer tell, the earlier expiry wins: an operator can extend it again.
+pub fn lost_expiries(
+    (stamp, reported): (Stamp, &BTreeMap<KeyHash, WallMs>),
+    catalog: &Catalog,
+    history: &EpochHistory,
+    records: &KeyRecords,
+) -> Vec<(KeyHash, WallMs)> {
+    let epochs = history.records().filter(|record| record.stamp > stamp && record.by != RECOVERY_AUTHOR);
+    let mut changed = epochs.flat_map(|record| record.forward.iter().map(Change::id)).collect_set();
+    for ids in records.changed_since(stamp).unwrap_or_default() {
+        changed.extend(ids.iter().cloned());
+    }
+    let lost = |key: &Key| {
+        let at = *reported.get(&key.hash)?;
+        let is_lost = outlives(key, at) && !changed.contains(&ObjectId::Key(key.name.clone()));
+        is_lost.then_some((key.hash, at))
+    };
+    catalog.keys.values().filter_map(lost).collect()
+}
+
+/// The key with the expiry `at`; `None` if it has ended by then anyway.
+pub(crate) fn expiring(key: &Key, at: WallMs) -> Option<Key> {
+    outlives(key, at).then(|| {
+        let mut key = key.clone();
+        key.edit_lifecycle(|lifecycle| {
+            lifecycle.expires = Some(at);
+            // A later extension must not bring the replaced secret back.
+            for replaced in lifecycle.previous.iter_mut().chain(&mut lifecycle.earlier) {
+                replaced.until = replaced.until.min(at);
+            }
+        });
+        key
+    })
+}
+
+fn outlives(key: &Key, at: WallMs) -> bool {
+    !key.revoked && key.expires().is_none_or(|expires| expires > at)
 }

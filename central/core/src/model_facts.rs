@@ -3,19 +3,16 @@
 //! Only planning and listings read it. A plan copies the facts into the models, so the replicated state does not depend on
 //! any node's catalogue.
 
-mod hosting;
-
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use base::{NanoUsd, Price, PriceVersion, Rates, ServiceTier, Tokens};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use wire::catalog::policy::listing::{ModelFacts, StoredFacts, fine_tune_base};
+use wire::catalog::policy::listing::{ModelFacts, StoredFacts, fine_tune_base, has_cloud_tag};
 use wire::catalog::{AudioBounds, Model, Operation};
 
 use crate::yaml::{self, prices};
-pub use hosting::{is_api_name, is_hosted_only};
 
 /// The `catalogue` of servers whose models cost nothing.
 pub const SELF_HOSTED: &str = "self-hosted";
@@ -265,4 +262,23 @@ fn add_surcharge(price: &mut Price, per_mille: u32) {
             *service = own.scaled(service.tier, per_mille);
         }
     }
+}
+
+/// Whether only hosted services have a model of this name, so that any other server of it is a proxy.
+pub fn is_hosted_only(model: &str) -> bool {
+    let name = model.rsplit('/').next().unwrap_or(model);
+    let has = |parts: &[&str]| parts.iter().any(|part| name.contains(*part));
+    let is_of = |maker: &str| service(maker).is_some_and(|of| of.names().any(|one| one == name));
+    let starts = ["gpt-4", "gpt-5", "claude-", "gemini-", "grok-", "deepseek-chat", "deepseek-reasoner"];
+    has_cloud_tag(name)
+        || starts.iter().any(|start| name.starts_with(*start))
+        || (is_of("openai") && !has(&["oss"]))
+        || (is_of("mistral") && has(&["-latest", "-medium", "-embed"]))
+        || (is_of("dashscope") && name.starts_with("qw") && has(&["-plus", "-max", "-turbo", "-flash"]))
+}
+
+/// Whether a maker of open models has this name in its own API. Servers of the weights use their repository's name.
+pub fn is_api_name(model: &str) -> bool {
+    let mut makers = ["deepseek", "moonshot", "zai", "minimax"].into_iter().filter_map(service);
+    makers.any(|maker| maker.find(model).is_some())
 }

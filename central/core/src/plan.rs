@@ -27,12 +27,11 @@ use serde_json::Value;
 use settings::{SettingError, escape_controls};
 use wire::catalog::{Catalog, CatalogObject, Change, ObjectId};
 
-use crate::CredentialId;
 use crate::catalog::rename::RegionRename;
 use crate::catalog::{CatalogProblem, IndexedCatalog, missing_credentials, references};
 use crate::collect::CollectOrdered as _;
-use crate::rollouts;
 use crate::yaml::{ParsedConfig, PlainCredential, accounts, defaults, export_object};
+use crate::{CredentialId, rollouts};
 pub use compare::CatalogDiff;
 pub(crate) use content::deleted_log;
 pub(crate) use facts::{inherit_audiences, omit_listed_rates, with_copy};

@@ -3,20 +3,19 @@
 //! Results live outside the catalog, so a recheck begins no epoch. The catalog carries one bit per required model,
 //! `is_verified`, which is derived from them whenever the configuration changes.
 
-mod fingerprint;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Name, NanoUsd, SharedMap, WallMs};
+use base::{ModelName, Name, NanoUsd, SharedMap, Since, WallMs};
 use serde::{Deserialize, Serialize};
+use wire::catalog::policy::VerificationPolicy;
 use wire::catalog::policy::lifecycle::ModelStatus;
-use wire::catalog::{Catalog, Model};
+use wire::catalog::{Catalog, Model, Replica};
+use wire::codec;
 use wire::verification::{CheckResult, CheckStatus, VerificationReport};
-
-pub use fingerprint::ModelFingerprint;
 
 /// Earlier identities of a model whose pass is remembered, so that a rollback to them is live at once.
 const MAX_PASSES: usize = 8;
@@ -209,4 +208,52 @@ fn set_verified(catalog: &mut Catalog, name: &ModelName, is_verified: bool) {
     {
         Arc::make_mut(&mut model.policy).verification.is_verified = is_verified;
     }
+}
+
+/// The digests of a model and its provider. They are stored, so their inputs never change order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ModelFingerprint {
+    /// Covers which model is called, and through which API. A change voids a pass.
+    pub identity: u64,
+    /// Covers the other settings that checks depend on. A change causes a recheck, during which the model stays live.
+    pub settings: u64,
+}
+
+impl ModelFingerprint {
+    /// The fingerprint of a model of `catalog`.
+    pub fn of(model: &Model, catalog: &Catalog) -> Self {
+        let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
+        let identity = (
+            (model.upstream_name(), model.dialect, &model.operations),
+            (&model.request, &model.mapping, &model.policy.inference.tensors, &model.policy.lora),
+            provider
+                .map(|provider| (&provider.base_url, provider.dialect, &provider.auth, &provider.request)),
+        );
+        // Replicas that central adds and removes would cause a recheck at every change of scale.
+        let is_configured = |replica: &&Replica| !replica.is_placed() && !replica.is_registered();
+        let replicas = model.replicas.iter().filter(is_configured);
+        let replicas: Vec<_> = replicas.map(|replica| (&replica.url, replica.authenticated)).collect();
+        let version = model.serving.placement.as_ref().map(|placement| &placement.version);
+        let VerificationPolicy { max_cost, skip, sample_model, sample_request, .. } =
+            &model.policy.verification;
+        let settings = (
+            (&model.price, model.context, model.output_cap, &model.tokenizer, model.audio, model.limits),
+            (&model.schema, Since::<2>::field(&model.profile), replicas, version),
+            (max_cost, skip, sample_model, sample_request),
+            provider.map(|provider| {
+                let prices = Since::<2>::field(&provider.default_prices);
+                let profile = Since::<2>::field(&provider.profile);
+                (&provider.keys, prices, profile, Since::<2>::field(&provider.network))
+            }),
+        );
+        Self { identity: digest(&identity), settings: digest(&settings) }
+    }
+}
+
+/// FNV-1a of the stored form. Operators write the input, so the hash need not resist an attacker.
+fn digest(value: &impl Serialize) -> u64 {
+    let bytes = codec::encode_state(value).unwrap_or_default();
+    bytes
+        .into_iter()
+        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }

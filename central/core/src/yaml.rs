@@ -75,11 +75,10 @@ use base::{KeyHash, Name};
 use serde::{Deserialize, Serialize};
 use settings::shape::Field;
 use settings::{FieldReader, SettingError, SettingNode, SettingValue, SourcePosition, redact};
-use wire::catalog::dns::ManagedZone;
 use wire::catalog::integration::Integration;
 use wire::catalog::{
-    App, Budget, Catalog, CatalogObject, Dialect, Issuer, Key, Model, ObjectId, ObjectKind, Owner, Provider,
-    Region, RoleBinding, Route, Tenant,
+    App, Budget, Catalog, CatalogObject, Dialect, Issuer, Key, ManagedZone, Model, ObjectId, ObjectKind,
+    Owner, Provider, Region, RoleBinding, Route, Tenant,
 };
 
 use crate::CredentialId;

@@ -10,7 +10,6 @@ mod history;
 pub mod models;
 pub(crate) mod snapshot;
 pub mod spend;
-mod summary;
 #[cfg(test)]
 pub mod tests;
 pub(crate) mod topology;
@@ -30,11 +29,13 @@ use runtime::{Host, JoinError, Lock, StopToken};
 use crate::status::StatusCollector;
 use checks::{CheckCache, SpendSample};
 use feeds::Feeds;
-pub use feeds::SubscribeError;
 use history::History;
+use snapshot::RunningEdge;
+use traffic::TrafficSums;
+
+pub use feeds::SubscribeError;
 pub use history::SeriesRange;
 pub(crate) use snapshot::MeshSnapshot;
-use snapshot::RunningEdge;
 
 /// Interval at which the history looks for changes to mark.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +49,9 @@ const RECENT_EDITS: Duration = Duration::from_secs(3_600);
 const EPOCH_GRACE: Duration = Duration::from_secs(5);
 /// Maximum number of open problems in a response.
 const MAX_PROBLEMS: usize = 50;
+/// The period that a summary's rates cover.
+const WINDOW: Duration = Duration::from_secs(5);
+const MAX_TENANTS: usize = 20;
 
 /// Limits a summary's traffic and spend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,7 +107,7 @@ impl LiveView {
         let (spend, ()) = futures_util::future::join(spend, self.refresh_checks()).await;
         let snapshot = self.snapshot();
         let spend: Option<SpendSample> = spend.ok().flatten();
-        self.host.compute(move || summary::build(&snapshot, &filter, spend)).await
+        self.host.compute(move || build_summary(&snapshot, &filter, spend)).await
     }
 
     /// The points and marks after `since`.
@@ -215,4 +219,46 @@ pub(crate) fn millis(span: Duration) -> u64 {
 /// Rounds a figure to three decimals, which keeps its JSON short.
 fn rounded(figure: f64) -> f64 {
     (figure * 1_000.0).round() / 1_000.0
+}
+
+fn build_summary(mesh: &MeshSnapshot, filter: &LiveFilter, spend: Option<SpendSample>) -> api::LiveSummary {
+    let sums = TrafficSums::of(mesh, filter, WINDOW);
+    let links = topology::links(mesh);
+    let (attention, attention_omitted) = first_problems(&mesh.problems);
+    api::LiveSummary {
+        at: mesh.at,
+        mesh: mesh.mesh.clone(),
+        node: mesh.node.clone(),
+        has_majority: mesh.has_majority,
+        leader: mesh.leader().map(|leader| leader.node.name.clone()),
+        epoch: mesh.catalog.epoch,
+        window_ms: millis(WINDOW),
+        model: filter.model.clone(),
+        tenant: filter.tenant.clone(),
+        totals: sums.row(Some(&sums.total)),
+        missing_edges: sums.missing.clone(),
+        spend_today: spend.map(|spend| api::LiveSpend {
+            cost: spend.cost,
+            // Without a majority, receipts wait at the edges.
+            partial: spend.is_partial || !mesh.has_majority,
+            age_ms: mesh.age_ms(spend.at),
+        }),
+        regions: topology::regions(mesh, &sums, filter),
+        providers: topology::providers(mesh, &sums, filter),
+        flows: sums.flows(),
+        links,
+        models: models::rows(mesh, &sums, filter),
+        tenants: busiest_tenants(&sums),
+        attention,
+        attention_omitted,
+    }
+}
+
+fn busiest_tenants(sums: &TrafficSums) -> Vec<api::LiveTenant> {
+    let rows =
+        sums.tenants.iter().map(|(name, rate)| api::LiveTenant { name: name.clone(), rate: rounded(*rate) });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort_by(|one, other| other.rate.total_cmp(&one.rate));
+    rows.truncate(MAX_TENANTS);
+    rows
 }

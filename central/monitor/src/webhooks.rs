@@ -13,9 +13,7 @@ mod tests;
 mod thresholds;
 mod users;
 
-pub use config::WEBHOOK;
-pub use config::read_config;
-pub use config::{WebhookConfig, WebhookUrl};
+pub use config::{WEBHOOK, WebhookConfig, WebhookUrl, read_config};
 pub use wire::catalog::integration::WebhookFormat;
 
 use std::sync::Arc;

@@ -18,8 +18,7 @@ use serde_json::Value;
 use signing::oauth2::form;
 
 use crate::allowed_hosts::AllowedHosts;
-pub use credentials::IssuerCredential;
-pub use credentials::{CREDENTIAL, read_credential};
+pub use credentials::{CREDENTIAL, IssuerCredential, read_credential};
 
 /// The `grant_type` of the device flow.
 pub const DEVICE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";

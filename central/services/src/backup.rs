@@ -21,8 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::seal::SealError;
 pub use export::{BackupExport, ExportError};
-pub use install::is_interrupted;
-pub use install::{RestoreReport, RestoreTarget, has_data, restore};
+pub use install::{RestoreReport, RestoreTarget, has_data, is_interrupted, restore};
 pub use verification::{VerifiedBackup, is_other_file, verify};
 
 /// Receives the number of bytes read and the size of the file.

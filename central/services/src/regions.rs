@@ -10,15 +10,15 @@ mod placement_status;
 mod placer;
 mod problem;
 mod registrations;
-mod reports;
 mod starts;
 mod views;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::{Mono, Name};
 use central_consensus::Consensus;
 use central_core::regions::{LatchCause, RegionsState, SteerCommand, is_served};
 use central_core::{Command, CommandReply, ReplicatedState};
@@ -28,16 +28,19 @@ use runtime::{AbortOnDrop, Host, Lock};
 use scheduler::{DemandForecast, Planner, PlannerEvent, PlanningRound};
 use telemetry::metrics::PlanMetrics;
 use tokio::sync::watch;
+use wire::catalog::policy::discovery::DiscoveredReplicas;
 use wire::catalog::{Catalog, LatchAlarm, PLACED_PREFIX};
 use wire::codec;
 use wire::frame::FrameKind;
-use wire::regions::{Latch, PlanUpdate, SiteName, TableUpdate, TrafficTable};
+use wire::regions::{EdgeObservations, Latch, PlanUpdate, SiteName, TableUpdate, TrafficTable};
+use wire::traffic::TrafficReport;
 
 use crate::seal::SealKeys;
 use crate::sessions::EdgeSessions;
 use observations::MeshObservations;
+use outcomes::RecentOutcomes;
+
 pub use outcomes::FailureEpisode;
-pub use reports::{EdgeReports, RecentReports};
 pub use starts::PlacedModels;
 
 const TICK: Duration = Duration::from_millis(250);
@@ -45,6 +48,10 @@ const TICK: Duration = Duration::from_millis(250);
 const PLAN_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between updates of the placed models' start states.
 const STARTS_INTERVAL: Duration = Duration::from_secs(1);
+/// An edge reports each second, and counts as silent after this long.
+const SILENCE: Duration = Duration::from_secs(2);
+/// Traffic reports kept per edge. They cover the longest window, ten seconds.
+const KEPT_REPORTS: usize = 12;
 
 /// Connects the scheduling algorithms to edge observations and the Raft log, and publishes the committed result.
 #[derive(Debug)]
@@ -343,5 +350,70 @@ impl MeshObservations {
         );
         due.retain(|latch, _| is_served(catalog, latch) && !agreed.latches.contains_key(latch));
         due
+    }
+}
+
+/// The reports of all edges. Cheap to clone. Unlike the planner's observations, they outlast an edge's silence.
+#[derive(Clone, Debug, Default)]
+pub struct EdgeReports {
+    edges: BTreeMap<Name, Arc<RecentReports>>,
+    pub outcomes: RecentOutcomes,
+}
+
+/// The reports of one edge.
+#[derive(Debug)]
+pub struct RecentReports {
+    /// When `latest` arrived.
+    pub at: Mono,
+    /// Without its traffic.
+    pub latest: EdgeObservations,
+    /// With their times of arrival, oldest first.
+    pub traffic: VecDeque<(Mono, Arc<TrafficReport>)>,
+}
+
+impl EdgeReports {
+    /// Stores a report, and takes its traffic and outcomes out of it.
+    pub fn record(&mut self, edge: &Name, report: &mut EdgeObservations, now: Mono) {
+        if let Some(targets) = &mut report.targets {
+            for (subject, counts) in std::mem::take(&mut targets.outcomes) {
+                self.outcomes.record(edge, subject, &counts, now);
+            }
+        }
+        let mut traffic = self.edges.get(edge).map(|known| known.traffic.clone()).unwrap_or_default();
+        traffic.extend(report.traffic.take().map(|taken| (now, Arc::new(taken))));
+        if traffic.len() > KEPT_REPORTS {
+            traffic.pop_front();
+        }
+        self.edges.insert(edge.clone(), Arc::new(RecentReports { at: now, latest: report.clone(), traffic }));
+    }
+
+    pub fn get(&self, edge: &Name) -> Option<&RecentReports> {
+        self.edges.get(edge).map(Arc::as_ref)
+    }
+
+    /// The replicas that the edges that are not silent have found in DNS.
+    pub fn discovered(&self, now: Mono) -> impl Iterator<Item = &DiscoveredReplicas> {
+        self.edges
+            .values()
+            .filter(move |reports| reports.is_current(now))
+            .flat_map(|reports| reports.latest.discovered.iter())
+    }
+
+    /// The number of edges that are not silent.
+    pub fn reporting(&self, now: Mono) -> usize {
+        self.edges.values().filter(|reports| reports.is_current(now)).count()
+    }
+
+    /// Removes the silent edges that no longer belong to the mesh.
+    pub fn prune(&mut self, is_running: impl Fn(&Name) -> bool, now: Mono) {
+        self.outcomes.prune(now);
+        self.edges.retain(|edge, reports| reports.is_current(now) || is_running(edge));
+    }
+}
+
+impl RecentReports {
+    /// Whether the edge is not silent.
+    pub fn is_current(&self, now: Mono) -> bool {
+        now < self.at + SILENCE
     }
 }

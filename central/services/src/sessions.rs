@@ -4,34 +4,36 @@
 //! when its edge stops reading or another session replaces it. An edge's name and region come from its certificate,
 //! never from its messages. Every ledger change is proposed to the log, and an edge is sent only what is committed.
 
-pub mod claims;
-pub mod erasure;
 mod inbox;
 mod recovery;
 mod reports;
 mod serve;
-pub mod spend;
 mod table;
 mod update;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Name, Stamp};
+use base::{BudgetId, Epoch, Era, Name, Stamp, TenantId};
 use central_consensus::{Consensus, ProposeError};
-use central_core::ReplicatedState;
+use central_core::{Command, CommandReply, ReplicatedState};
+use mesh::{FrameReceiver, FrameSender, MeshError};
 use runtime::{Host, Lock, StopToken};
 use tokio::sync::watch;
 use wire::catalog::Change;
 use wire::control::{ToEdge, Welcome};
+use wire::exchange;
+use wire::idempotency::{ClaimRequest, ClaimResponse, MAX_CONCLUSIONS};
 use wire::ledger::ReceiptBatch;
+use wire::spend::{AccountSpend, MAX_ACCOUNTS, SpendReply};
 
 use crate::key_sets::KeySetRequests;
 use crate::usage::{ClickHouseStore, UsageService};
 use reports::ReportBatcher;
-pub use table::AttachedEdge;
 use table::{OutgoingItem, SessionTable};
 use update::{ConfigDelta, ConfigUpdate};
+
+pub use table::AttachedEdge;
 
 /// How long an edge may take to send its `Hello`, and its registration to commit.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -282,7 +284,7 @@ const fn message_stamp(message: &ToEdge) -> Stamp {
         | ToEdge::Level(_)
         | ToEdge::GrantsPaused(_)
         | ToEdge::Part(_)
-        | ToEdge::Unavailable { .. } => Stamp { era: base::Era(0), revision: base::Revision(0) },
+        | ToEdge::Unavailable { .. } => Stamp { era: Era(0), revision: base::Revision(0) },
         ToEdge::Current { stamp } => *stamp,
     }
 }
@@ -302,6 +304,85 @@ pub(crate) fn encoded(message: &ToEdge) -> Option<bytes::Bytes> {
         Ok(bytes) => Some(bytes.into()),
         Err(error) => {
             tracing::error!(%error, "failed to encode a message for an edge");
+            None
+        }
+    }
+}
+
+/// Serves one request.
+pub async fn serve_erasure(
+    host: &Host,
+    consensus: &Consensus,
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) -> Result<(), MeshError> {
+    let handle = |(era, epoch, mut tenants): (Era, Epoch, Vec<TenantId>)| async move {
+        // A member that lags may lack the change that began a grace period.
+        let is_confirmed = consensus.read_index().await.is_ok();
+        let now = consensus.wall().min(host.retention_wall());
+        Some(consensus.read(|state| {
+            tenants.retain(|id| state.may_erase(id, now));
+            (is_confirmed && state.era() == era && state.epoch() == epoch).then_some(tenants)
+        }))
+    };
+    mesh::serve(&exchange::ERASURE, sender, receiver, handle).await
+}
+
+/// Serves one request. Nothing is written to the log.
+pub async fn serve_spend(
+    consensus: &Consensus,
+    sessions: &EdgeSessions,
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) -> Result<(), MeshError> {
+    let handle = |accounts: Vec<BudgetId>| async move { Some(read_spend(consensus, sessions, &accounts)) };
+    mesh::serve(&exchange::SPEND, sender, receiver, handle).await
+}
+
+fn read_spend(consensus: &Consensus, sessions: &EdgeSessions, accounts: &[BudgetId]) -> SpendReply {
+    let now = consensus.wall();
+    sessions.has_quorum().then(|| {
+        consensus.read(|state| {
+            // An account has no row until it asks for credit in the open window.
+            let spend = |&account: &BudgetId| match state.ledger().spending(account, now) {
+                Some((window, spent)) => AccountSpend { account, window, spent },
+                None => AccountSpend { account, ..AccountSpend::default() },
+            };
+            accounts.iter().take(MAX_ACCOUNTS).map(spend).collect()
+        })
+    })
+}
+
+/// Serves one claim request from `edge`. A node without a quorum declines at once, so that the edge tries another. An edge
+/// receives only committed results, and its name comes from its certificate.
+pub async fn serve_claims(
+    consensus: &Consensus,
+    sessions: &EdgeSessions,
+    edge: &Name,
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) -> Result<(), MeshError> {
+    let cancelled = sender.stopped();
+    mesh::serve(&exchange::CLAIMS, sender, receiver, |request| async move {
+        let is_too_long =
+            matches!(&request, ClaimRequest::Conclude(conclusions) if conclusions.len() > MAX_CONCLUSIONS);
+        if is_too_long || !sessions.has_quorum() {
+            return Some(None);
+        }
+        tokio::select! {
+            biased;
+            () = cancelled => None,
+            verdict = commit(consensus, edge, request) => Some(verdict),
+        }
+    })
+    .await
+}
+
+async fn commit(consensus: &Consensus, edge: &Name, request: ClaimRequest) -> Option<ClaimResponse> {
+    match consensus.propose(Command::Claims { edge: edge.clone(), request }).await {
+        Ok(CommandReply::Claims(verdict)) => Some(verdict),
+        other => {
+            tracing::debug!(%edge, ?other, "failed to commit a claim; the edge will retry");
             None
         }
     }

@@ -8,6 +8,5 @@ mod config;
 mod refresh;
 
 pub use client::{VaultClient, VaultError};
-pub use config::{LOGIN, VAULT, read as read_config, read_login};
-pub use config::{NodeLogin, VaultAuth, VaultConfig};
+pub use config::{LOGIN, NodeLogin, VAULT, VaultAuth, VaultConfig, read as read_config, read_login};
 pub use refresh::CredentialRefresher;

@@ -13,7 +13,7 @@ use mesh::PeerLinks;
 use runtime::Host;
 use telemetry::metrics::VerificationMetrics;
 use wire::catalog::names::ModelNames;
-use wire::catalog::policy::verification::DEFAULT_MAX_COST;
+use wire::catalog::policy::DEFAULT_MAX_COST;
 use wire::catalog::{Catalog, Model};
 use wire::control::NodeAddr;
 use wire::exchange;

@@ -9,8 +9,7 @@ use central_services::acme::AcmeDelivery;
 use central_services::identities::NodeIssuer;
 use central_services::regions::RegionScheduler;
 use central_services::relay::ProviderRelay;
-use central_services::sessions::EdgeSessions;
-use central_services::sessions::{claims, erasure, spend};
+use central_services::sessions::{EdgeSessions, serve_claims, serve_erasure, serve_spend};
 use central_services::usage::UsageService;
 use mesh::{
     ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError, PeerLinks,
@@ -153,7 +152,7 @@ impl MeshAcceptor {
                 Ok(())
             }
             StreamPurpose::Claims => {
-                claims::serve(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
+                serve_claims(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
             StreamPurpose::Receipts(()) => self.sessions.receive_batch(&peer.node, receiver).await,
             StreamPurpose::Regions => self.regions.serve(peer, sender, receiver).await,
@@ -209,9 +208,9 @@ impl MeshAcceptor {
         receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
         if matches!(opening, StreamPurpose::Erasure(())) {
-            erasure::serve(&self.host, &self.consensus, sender, receiver).await
+            serve_erasure(&self.host, &self.consensus, sender, receiver).await
         } else {
-            spend::serve(&self.consensus, &self.sessions, sender, receiver).await
+            serve_spend(&self.consensus, &self.sessions, sender, receiver).await
         }
     }
 

@@ -12,10 +12,9 @@ use wire::ledger::{Charge, Receipt, Usage};
 
 use crate::dimensions::{self, Dimensions};
 use crate::gaps::{self, ReceiptGap};
-use crate::packs;
 use crate::store::{REGIONAL, coverage, entry_of, first_place, save};
 use crate::sums::{self, HourlySums, to_sql_int};
-use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageReader, UsageStore, UsageStoreError};
+use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageReader, UsageStore, UsageStoreError, packs};
 
 /// Receipts per page. An entry's receipts are never split.
 const MAX_RECEIPTS: usize = 2_000;

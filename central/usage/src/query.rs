@@ -1,23 +1,23 @@
 //! Queries totals of any period, grouped by any dimensions.
 
 mod combinations;
-mod filter;
 mod groups;
 mod plan;
 mod scan;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use base::WallMs;
+use base::{RegionName, TenantId, UserHash, WallMs};
 use rusqlite::Connection;
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::Window;
 
-pub(crate) use self::combinations::visit_combinations;
-pub use self::filter::UsageFilter;
-pub use self::plan::{MERGED_TAG, QueryPlan};
-use self::scan::TotalsScan;
-use crate::{DAY_MS, Dimension, HOUR_MS, MINUTE_MS, ReceiptTotal, UsageReader, UsageStoreError};
+use crate::store::user_number;
+use crate::{DAY_MS, Dimension, HOUR_MS, MINUTE_MS, ReceiptTotal, TimeRange, UsageReader, UsageStoreError};
+use scan::TotalsScan;
+
+pub(crate) use combinations::visit_combinations;
+pub use plan::{MERGED_TAG, QueryPlan};
 
 /// Maximum number of groups in one query.
 pub const MAX_GROUPS: usize = 1_000_000;
@@ -161,4 +161,46 @@ fn complete_from(connection: &Connection) -> Result<Option<WallMs>, UsageStoreEr
     // An edge's clock may be a little ahead. If it was far ahead, its receipts must not mark all later hours.
     let by_log = kept_from(connection)?.map(|taken| WallMs::from_millis(taken.as_millis() + HOUR_MS));
     Ok(end.into_iter().chain(by_log).min())
+}
+
+/// Selects receipts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UsageFilter {
+    /// Calls that ended at this time or later.
+    pub since: Option<WallMs>,
+    /// Calls that ended before this time.
+    pub until: Option<WallMs>,
+    /// Required values, none for time. An empty string matches an absent value.
+    pub equal: Vec<(Dimension, String)>,
+    /// Calls of a model with one of these names; `None` for all calls.
+    pub models: Option<BTreeSet<String>>,
+    /// Calls of one of these end users; empty for all calls.
+    pub users: BTreeSet<UserHash>,
+    /// The tenants whose calls the reader may see; `None` for all.
+    pub tenants: Option<BTreeSet<TenantId>>,
+    /// The present name for each former name of a region. Filters and groups see only the present one.
+    pub renamed_regions: BTreeMap<RegionName, RegionName>,
+}
+
+impl UsageFilter {
+    /// The period that the filter selects.
+    pub const fn period(&self) -> TimeRange {
+        (self.since, self.until)
+    }
+
+    pub(crate) fn uses_tags(&self) -> bool {
+        self.equal.iter().any(|(dimension, _value)| dimension.is_tag())
+    }
+
+    /// Whether a set of tags, with one on each line, meets the conditions on tags.
+    pub(crate) fn matches_tags(&self, tags: &str) -> bool {
+        let mut required = self.equal.iter().filter(|(dimension, _value)| dimension.is_tag());
+        required.all(|(dimension, value)| dimension.values_in(tags).any(|one| one == value))
+    }
+
+    /// The SQL condition for `users` in the table of receipts.
+    pub(crate) fn user_condition(&self) -> String {
+        let numbers: Vec<_> = self.users.iter().map(|user| user_number(*user).to_string()).collect();
+        if numbers.is_empty() { "TRUE".to_owned() } else { format!("user IN ({})", numbers.join(", ")) }
+    }
 }

@@ -1,13 +1,12 @@
 //! Calls the function of each command.
 
 use commands::admin::{self, budgets, catalog, objects};
-use commands::args::BillsCommand;
 use commands::args::regions::RegionsCommand;
 use commands::args::tree::{
     Auth, Budgets, Command, Config, Guardrails, Keys, Mcp, Models, Nodes, Process, Regions, Requests, Routes,
     Tenants, UsageCommand,
 };
-use commands::args::usage_store::UsageStoreCommand;
+use commands::args::{BillsCommand, UsageStoreCommand};
 use commands::failure::CliResult;
 use commands::{context, help, init, join, models, out, pki, probe, register, schemas, tokenizer, validate};
 

@@ -3,15 +3,22 @@
 
 mod cluster;
 mod findings;
-mod issuers;
 mod machine;
 mod targets;
 
+use std::sync::Arc;
+
+use central_oidc::IssuerClient;
 use commands::args::Doctor;
 use commands::failure::{CliError, CliResult, ExitReason};
 use commands::gateway::directory::ServeDirectory;
 use commands::{files, process};
-use findings::Findings;
+use egress::HttpClient;
+use futures_util::future::join_all;
+use runtime::Host;
+use serde_json::Value;
+
+use findings::{Area, Findings};
 
 pub(crate) fn run(arguments: &Doctor) -> CliResult {
     let findings = process::block_on(Box::pin(examine(arguments)))?;
@@ -50,4 +57,30 @@ async fn examine(arguments: &Doctor) -> Result<Findings, CliError> {
         cluster::check(&host, access, None, &mut findings).await;
     }
     Ok(findings)
+}
+
+async fn check_issuers(host: &Host, catalog: &Value, findings: &mut Findings) {
+    let all = catalog.get("issuers").and_then(Value::as_array).into_iter().flatten();
+    let issuers: Vec<_> = all
+        .filter(|one| {
+            one.get("sign_in").is_some() || (one.get("jwks").is_none() && one.get("jwks_url").is_none())
+        })
+        .filter_map(|one| Some((one.get("name")?.as_str()?, one.get("url")?.as_str()?)))
+        .collect();
+    let client = IssuerClient {
+        http: HttpClient::system(host).direct_if_internal(),
+        allows_http: true,
+        allowed_hosts: Arc::default(),
+    };
+    let results = join_all(issuers.iter().map(|(_name, url)| client.discover(url, None))).await;
+    for ((name, url), result) in issuers.iter().zip(results) {
+        match result {
+            Ok(_discovery) => findings.ok(Area::Reachability, format!("issuer {name} responds at {url}")),
+            Err(why) => findings.warning(
+                Area::Reachability,
+                format!("this machine cannot use issuer {name}: {why}"),
+                "check its `url`, and on central nodes HTTPS_PROXY, `upstream_authorities` and `issuer_credentials`",
+            ),
+        }
+    }
 }

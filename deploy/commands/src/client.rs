@@ -4,7 +4,6 @@
 //! responded last, the given ones, then those learned from earlier responses.
 
 mod bearer;
-mod download;
 mod members;
 
 use std::error::Error;
@@ -19,9 +18,10 @@ use central_api::routes::Route;
 use central_api::{ErrorResponse, MEMBERS_HEADER};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use mesh::{ExpectedPeer, NodeCredentials, tls};
-use runtime::Host;
+use runtime::{AbortOnDrop, Host};
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,8 +29,8 @@ use tokio_rustls::TlsConnector;
 
 use crate::failure::{CliError, ExitReason};
 use crate::out::progress::show_wait;
+
 pub use bearer::Bearer;
-use download::Download;
 pub(crate) use members::MemberCache;
 
 const ALPN: &[&[u8]] = &[b"http/1.1"];
@@ -43,6 +43,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const BYTES_PER_SECOND: usize = 256 * 1024;
 /// Maximum response size: twice the maximum request size, so that any configuration and its plan fit.
 const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
+/// Longest silence within a body.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum size of an error response, in bytes.
+const MAX_ERROR_BYTES: usize = 1024 * 1024;
 
 /// Admin API client that fails over between central nodes.
 pub struct AdminClient {
@@ -441,6 +445,37 @@ fn error_message(status: StatusCode, response: &[u8]) -> String {
             format!("{}{}", settings::escape_controls(&problem.message), faults.collect::<String>())
         }
         Err(_something_else) => format!("HTTP {status}"),
+    }
+}
+
+/// A response whose body is still arriving.
+pub struct Download {
+    host: Host,
+    node: String,
+    body: Incoming,
+    _connection: AbortOnDrop<hyper::Result<()>>,
+}
+
+impl Download {
+    /// The next bytes of the body; `None` at its end.
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, CliError> {
+        let why = match self.host.timeout(CHUNK_TIMEOUT, self.body.frame()).await {
+            Ok(None) => return Ok(None),
+            Ok(Some(Ok(frame))) => return Ok(Some(frame.into_data().unwrap_or_default())),
+            Ok(Some(Err(error))) => NodeRequestError::from(&error),
+            Err(elapsed) => timed_out(elapsed),
+        };
+        let message = format!("the transfer from {} broke off: {}", self.node, why.message);
+        Err(CliError::new(ExitReason::Unreachable, message))
+    }
+
+    /// The body of an error response; empty if it cannot be read.
+    async fn error_body(&mut self) -> Bytes {
+        let body = self
+            .host
+            .timeout(RESPONSE_TIMEOUT, Limited::new(&mut self.body, MAX_ERROR_BYTES).collect())
+            .await;
+        body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default()
     }
 }
 

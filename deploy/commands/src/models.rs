@@ -1,7 +1,6 @@
 //! `portolan models`: prints presets and traits, and runs fixtures through the same conversions that nodes use. Only
 //! [`verify`] and [`available`] need a mesh.
 
-mod available;
 mod fixture;
 mod verify;
 
@@ -9,20 +8,26 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use base::KeyHash;
-use central_core::yaml::{self as config, SourceFile};
+use central_api::{ServerModelsRequest, routes};
+use central_core::yaml as config;
+use central_core::yaml::SourceFile;
 use serde_json::{Value, json};
 use settings::{FieldReader, SettingError, SettingNode, escape_controls};
 use wire::catalog::traits::TraitKind;
 use wire::catalog::{Catalog, Change};
 
-use crate::args::ModelsCommand;
+use crate::admin::objects::cell;
+use crate::args::{AdminArgs, ModelsCommand};
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::{files, out};
+use crate::files;
+use crate::out::{self, Table};
 use fixture::MappingFixture;
+
+const COLUMNS: [&str; 5] = ["name", "operations", "context", "price.input", "price.output"];
 
 pub fn run(command: &ModelsCommand, as_json: bool) -> CliResult {
     match command {
-        ModelsCommand::Available { source, reach } => available::run(source, reach, as_json),
+        ModelsCommand::Available { source, reach } => list_available(source, reach, as_json),
         ModelsCommand::Verify(arguments) => verify::run(arguments, as_json),
         ModelsCommand::Presets if as_json => {
             let presets = settings::yaml(config::PRESETS).map_err(|error| CliError::local(error.message))?;
@@ -155,4 +160,30 @@ fn fixtures(path: &Path, catalog: &Catalog) -> Result<Vec<MappingFixture>, CliEr
 
 fn invalid(faults: &[SettingError]) -> CliError {
     CliError::new(ExitReason::Invalid, settings::list_faults(faults))
+}
+
+fn list_available(source: &str, reach: &AdminArgs, as_json: bool) -> CliResult {
+    reach.run(async |admin| {
+        let found: Value = if source.contains("://") {
+            let request = ServerModelsRequest { url: source.to_owned(), preset: None, credential: None };
+            admin.send(routes::LIST_SERVER_MODELS.returning(), &request).await?
+        } else {
+            admin.call(routes::LIST_KNOWN_MODELS.at(source).returning()).await?
+        };
+        let mut table = Table::new(&COLUMNS);
+        for model in found.get("models").and_then(Value::as_array).into_iter().flatten() {
+            table.row(COLUMNS.iter().map(|path| cell(model, path)).collect());
+        }
+        if as_json {
+            out::json(&found);
+        } else if table.is_empty() {
+            out::line("no models; for your own server, give its URL");
+        } else {
+            table.print(0);
+            if let Some(date) = found.get("date").and_then(Value::as_str) {
+                out::stderr_line(format_args!("Prices are dollars per million tokens, as listed on {date}."));
+            }
+        }
+        Ok(())
+    })
 }

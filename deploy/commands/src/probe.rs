@@ -8,7 +8,7 @@ use bytes::Bytes;
 use egress::{HttpClient, Origin, UpstreamTls};
 use http::{Request, StatusCode};
 use runtime::Host;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::ProxyChoice;
 
 use crate::args::ProbeArgs;
 use crate::failure::{CliError, CliResult, ExitReason};

@@ -15,10 +15,9 @@ use hyper::body::{Frame, Incoming};
 use runtime::Host;
 use serde_json::{Map, Value, json};
 
-use super::DemoOptions;
 use super::chat::{DemoChatRequest, DemoReply, ServerIdentity};
 use super::problem::DemoError;
-use super::{embedding, mcp};
+use super::{DemoOptions, embedding, mcp};
 
 /// Maximum request body size, in bytes.
 const MAX_BODY: usize = 16 * 1024 * 1024;

@@ -10,7 +10,7 @@ use edge_front::identity::Caller;
 use edge_front::ingress::RequestBody;
 use edge_front::rejection::{HandlerResult, Rejection};
 use edge_pipeline::services::Edge;
-use edge_route::upload::body::read_body;
+use edge_route::upload::read_body;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::Method;

@@ -8,7 +8,7 @@ use edge_front::ingress::{self, PathError, RequestBody, headers};
 use edge_front::limits::LimitPermits;
 use edge_front::rejection::{HandlerResult, Rejection};
 use edge_route::arrival::submitter;
-use edge_route::upload::{MultipartForm, body, body_tags, media_type};
+use edge_route::upload::{MultipartForm, body_tags, check_json_headers, read_body};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
     let (caller, _permits) = admit(endpoint).await?;
     match (endpoint.head.method.as_str(), segments(endpoint).as_slice()) {
         ("POST", []) => {
-            media_type::check_json_headers(&endpoint.head.headers)?;
+            check_json_headers(&endpoint.head.headers)?;
             if client_credential::read(&endpoint.head.headers, ClientApi::Openai, caller.snapshot()).is_some()
             {
                 let message = "A batch cannot use your own credential, which the gateway never stores. Send only your key for the gateway, whose budgets then pay.";
@@ -48,7 +48,7 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
             let mut tags = headers::parse_attribution(&endpoint.head.headers)?.tags;
             let EndpointRequest { head, connection, .. } = endpoint;
             let mut attribution = submitter::describe(&head.uri, &head.headers, connection.location, &caller);
-            let body = body::read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;
+            let body = read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;
             let mut body = edge_route::upload::json_text::without_mark(body);
             if body_tags::read_json(ClientApi::Openai, &json::IndexedJson::new(body.clone()), &mut tags)? {
                 body = body_tags::without_tags(&body);

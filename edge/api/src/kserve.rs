@@ -10,7 +10,7 @@ use edge_front::ingress::{CallKind, CallTarget, PathError, RequestBody, Response
 use edge_front::rejection::{HandlerResult, Rejection};
 use edge_route::destination;
 use edge_route::routing::RouteError;
-use edge_route::upload::body;
+use edge_route::upload::read_body;
 use http::header::CONTENT_TYPE;
 use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response};
@@ -132,7 +132,7 @@ async fn infer(endpoint: &EndpointRequest, model: String, body: RequestBody) -> 
     let edge = &endpoint.edge;
     let headers = &endpoint.head.headers;
     let caller = endpoint.caller()?;
-    let reading = std::pin::pin!(body::read_body(&edge.node, &caller, headers, body));
+    let reading = std::pin::pin!(read_body(&edge.node, &caller, headers, body));
     let body = edge.admission.read_under_limits(&caller, ClientApi::Openai, reading).await?;
     let answered = endpoint
         .call(

@@ -4,11 +4,10 @@
 //! A heartbeat ends here. Central learns only of those that are missing, from the edge's periodic report.
 
 mod announcement;
-mod commit;
 
 use std::time::Duration;
 
-use base::{Code, ModelName, Name};
+use base::{Code, Epoch, ModelName, Name};
 use edge_front::ingress::{BodyLimits, ContentCoding, PathError, RequestBody};
 use edge_front::rejection::{HandlerResult, Rejection};
 use edge_pipeline::services::Edge;
@@ -23,9 +22,10 @@ use upstream::registration::{allowed_addresses, check_host};
 use wire::catalog::policy::registration::{RegistrationToken, ReplicaRegistration};
 use wire::catalog::schema::TensorSpec;
 use wire::catalog::{Auth, Model, Replica};
+use wire::exchange;
 use wire::registration::{RegistrationId, RegistrationRefusal, RegistrationRequest, ServerCredential};
 
-use super::{EndpointRequest, info};
+use crate::{EndpointRequest, info};
 use announcement::Announcement;
 
 const MAX_BODY_BYTES: usize = 64 * 1024;
@@ -35,6 +35,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A server is asked for this many heartbeats per timeout, so that it survives the loss of two in a row.
 const HEARTBEATS_PER_TIMEOUT: u64 = 4;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Timeout of the request to one central node, which may wait for an election.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum wait for the committed epoch to reach this edge.
+const EPOCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An authenticated request: the token that it presented, and that token's model.
 #[derive(Clone, Copy)]
@@ -136,7 +140,7 @@ impl Registrant<'_> {
         let known = current.find_map(|known| id_if_same(known, &replica)).filter(|_| credential.is_none());
         let name = replica.name.clone();
         if known.is_none() {
-            commit::send(
+            send_registration(
                 edge,
                 &RegistrationRequest::Add {
                     model: model.name.clone(),
@@ -168,7 +172,7 @@ impl Registrant<'_> {
             self.edge.dispatcher.regions().registrations.heartbeats.lock().withdraw(id);
             let registration =
                 RegistrationId { model: self.model.name.clone(), replica: reference.name.clone(), id };
-            commit::send(self.edge, &RegistrationRequest::Remove(registration)).await?;
+            send_registration(self.edge, &RegistrationRequest::Remove(registration)).await?;
         }
         let removed = json!({"model": self.model.name, "name": reference.name, "removed": found.is_some()});
         Ok(info::json(removed.to_string().into()))
@@ -301,4 +305,38 @@ fn id_if_same(known: &Replica, announced: &Replica) -> Option<u64> {
     *record =
         record.take().map(|record| ReplicaRegistration { id: before.id, since: before.since, ..record });
     (announced == *known).then_some(before.id)
+}
+
+/// Tries the connected central nodes, nearest first. The request may be repeated, so an unknown outcome does no harm.
+///
+/// # Errors
+/// Central's refusal, or `mesh_unreachable` if no node committed the request.
+async fn send_registration(edge: &Edge, request: &RegistrationRequest) -> Result<(), Rejection> {
+    let links = edge.dispatcher.links();
+    for link in links.central().iter().filter(|link| link.rtt.is_some()) {
+        let node = link.address();
+        match edge.dispatcher.mesh().request(&node, &exchange::REGISTRATION, request, REQUEST_TIMEOUT).await {
+            Ok(Ok(epoch)) => {
+                wait_for(edge, epoch).await;
+                return Ok(());
+            }
+            Ok(Err(refusal)) if refusal.code != Code::MeshUnreachable => return Err(refusal.into()),
+            failed => tracing::debug!(node = %link.node, ?failed, "failed to commit a registration"),
+        }
+    }
+    let message = "Central is unavailable, so the change may not have taken effect. Retry shortly.";
+    Err(Rejection::new(Code::MeshUnreachable, message).retry_after(RETRY_AFTER))
+}
+
+async fn wait_for(edge: &Edge, epoch: Epoch) {
+    let mut changes = edge.snapshots.watch();
+    let arrived = async {
+        while edge.snapshots.load().epoch() < epoch {
+            changes.next().await;
+        }
+        edge.dispatcher.pool_sync().wait().await;
+    };
+    if edge.host.timeout(EPOCH_TIMEOUT, arrived).await.is_err() {
+        tracing::debug!(%epoch, "a committed registration has not reached this edge yet");
+    }
 }

@@ -12,12 +12,11 @@ mod rate_limits;
 mod requests;
 mod responses;
 mod settings;
-mod verdict;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, ModelName, NanoUsd};
+use base::{Epoch, ModelName, NanoUsd, RequestId};
 use edge_front::snapshot::ConfigSnapshot;
 use edge_front::snapshot::isolated::UpstreamKind;
 use edge_pipeline::services::Edge;
@@ -30,7 +29,6 @@ use wire::verification::{
 };
 
 use caller::{Answer, ModelCaller, Spending};
-use verdict::{Checked, Verdict};
 
 /// The longest wait for the requested configuration to arrive.
 const EPOCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -209,5 +207,40 @@ async fn check_working_model(caller: &mut ModelCaller<'_>, first: &Answer, check
             | CheckKind::Response
             | CheckKind::Billing => {}
         }
+    }
+}
+
+/// A check's verdict. `Err` ends the check early, and may have any status.
+type Checked = Result<Verdict, Verdict>;
+
+/// A status with its evidence.
+#[derive(Clone, Debug)]
+struct Verdict {
+    status: CheckStatus,
+    detail: String,
+    fix: Option<String>,
+    request: Option<RequestId>,
+}
+
+impl Verdict {
+    fn pass(detail: impl Into<String>) -> Self {
+        Self { status: CheckStatus::Pass, detail: detail.into(), fix: None, request: None }
+    }
+
+    fn skipped(reason: impl Into<String>) -> Self {
+        Self { status: CheckStatus::Skipped, ..Self::pass(reason) }
+    }
+
+    fn fail(detail: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { status: CheckStatus::Fail, fix: Some(fix.into()), ..Self::pass(detail) }
+    }
+
+    fn inconclusive(detail: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { status: CheckStatus::Inconclusive, ..Self::fail(detail, fix) }
+    }
+
+    /// Names the call that the verdict rests on.
+    fn of(self, request: RequestId) -> Self {
+        Self { request: Some(request), ..self }
     }
 }

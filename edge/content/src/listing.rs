@@ -4,7 +4,6 @@
 //! strings, so that escapes hide nothing and no change can make it invalid.
 
 mod calls;
-mod repair;
 mod tools;
 
 use std::collections::BTreeMap;
@@ -13,14 +12,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use json::Edits;
+use json::escape::unescape_json;
 use json::index::{JsonIndex, JsonKind, Value};
 
 use crate::error::{ContentError, Result};
 use crate::escapes::{looks_like_json, with_original_escapes, without_optional_escapes};
 use crate::pdf::DocumentReader;
-use crate::text::{Place, Text, TextEditor, TextKind, TextTraits};
-use crate::unique_keys::with_unique_keys_if_json;
+use crate::text::{Place, Text, TextEditor, TextKind, TextTraits, starts_as_json};
+use crate::unique_keys::{with_unique_keys_after_change, with_unique_keys_if_json};
 use crate::walk::{BodyKind, edit_body, has_identifier_form};
+
 pub use calls::ListedCall;
 pub(crate) use calls::StreamedCalls;
 
@@ -221,7 +222,7 @@ impl<'a> Replacements<'a> {
     }
 
     pub(crate) fn apply(&self, text: &str, traits: TextTraits) -> Option<String> {
-        edit_listed(text, traits, &mut |text| self.0.get(text).map(|new| repair::keep_json_valid(text, new)))
+        edit_listed(text, traits, &mut |text| self.0.get(text).map(|new| keep_json_valid(text, new)))
             .map(|changed| traits.finish_masked(text, changed))
     }
 }
@@ -295,4 +296,49 @@ fn edit_leaves(value: Value<'_>, edits: &mut Edits, edit: &mut impl FnMut(&str) 
             edit_leaves(child, edits, edit);
         }
     }
+}
+
+/// `changed`, with quotes around what replaces the numbers of `original` and with distinct keys, if `original` is JSON.
+fn keep_json_valid(original: &str, changed: &str) -> String {
+    let is_json = |text: &str| {
+        starts_as_json(text) == Some(true) && JsonIndex::default().parse(text.as_bytes()).is_ok()
+    };
+    let valid = match is_json(original) {
+        true if is_json(changed) => Some(changed.to_owned()),
+        true => quote_changed_scalars(original, changed).filter(|quoted| is_json(quoted)),
+        false => None,
+    };
+    valid.map_or_else(|| changed.to_owned(), |valid| with_unique_keys_after_change(original, &valid))
+}
+
+/// Reads both texts token by token. `None` if their structures differ.
+fn quote_changed_scalars(mut original: &str, mut changed: &str) -> Option<String> {
+    let mut out = String::with_capacity(changed.len());
+    while let Some(first) = original.chars().next() {
+        let is_scalar = first.is_ascii_alphanumeric() || first == '-';
+        let token_len = |text: &str| match first {
+            '"' => Some(text.len() - unescape_json(text.strip_prefix('"')?, &mut String::new()).len()),
+            _any if is_scalar => scalar_len(text),
+            _punctuation => text.starts_with(first).then_some(1),
+        };
+        let (old, new);
+        (old, original) = original.split_at_checked(token_len(original)?)?;
+        (new, changed) = changed.split_at_checked(token_len(changed)?)?;
+        if is_scalar && old != new {
+            out.push_str(&json::quoted(new));
+        } else {
+            out.push_str(new);
+        }
+    }
+    Some(out + changed)
+}
+
+/// The bytes before the punctuation that ends a value. Brackets that open within it belong to it.
+fn scalar_len(text: &str) -> Option<usize> {
+    let mut depth = 0_isize;
+    let end = text.find(|c| {
+        depth += isize::from(matches!(c, '[' | '{')) - isize::from(matches!(c, ']' | '}'));
+        depth < 0 || (depth == 0 && c == ',')
+    })?;
+    Some(text.get(..end)?.trim_end().len())
 }

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use base::NanoUsd;
-use wire::catalog::policy::strategy::Strategy;
+use wire::catalog::policy::Strategy;
 
 /// This edge's knowledge of one model, for one call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,6 @@
 
 mod bucket;
 mod clients;
-mod cors;
 pub mod placement;
 mod read;
 
@@ -14,15 +13,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use settings::{HostPort, SettingError};
+use settings::shape::TEXT;
+use settings::{HostPort, SettingError, SettingValue, table, text};
 use telemetry::recent::RecentLimits;
 use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::{Limits, Model};
 
-pub use bucket::BucketConfig;
-pub use bucket::{parse_key, signing_key};
+pub use bucket::{BucketConfig, parse_key, signing_key};
 pub use clients::{AddressSource, ClientSettings};
-pub use cors::CorsOrigins;
 
 /// The default limit of requests in progress, and of streams.
 const DEFAULT_CALLS: u32 = 16_384;
@@ -336,6 +334,40 @@ impl Config {
     /// [`ConfigError`] lists every error.
     pub fn parse(name: &str, text: &str) -> Result<Self, ConfigError> {
         settings::read_toml(name, text, read::root).map_err(|faults| ConfigError { faults })
+    }
+}
+
+/// The origins whose pages may read responses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum CorsOrigins {
+    /// Every origin.
+    #[default]
+    Any,
+    /// Only these, each as `scheme://host[:port]`.
+    Listed(Vec<String>),
+}
+
+table! {
+    const CORS = fn read_cors(fields) -> CorsOrigins;
+    /// Origins whose pages may call the API, such as `"https://app.example"`. `[]` allows none. Default: any origin.
+    origins: optional_list(TEXT.parsed_by(origin));
+    { let listed = origins?.filter(|listed| listed.iter().all(|origin| origin != "*")); }
+    => listed.map_or(CorsOrigins::Any, CorsOrigins::Listed)
+}
+
+/// Parses an origin into the form that browsers send: no trailing slash and no default port.
+fn origin(value: &SettingValue) -> Result<String, String> {
+    let given = text(value)?;
+    let is_host = |host: &str| !host.is_empty() && !host.contains(['/', '*', '?', '#', '@', ' ']);
+    match given.trim_end_matches('/').split_once("://") {
+        None if given == "*" => Ok(given),
+        Some((scheme, host)) if !scheme.is_empty() && is_host(host) => {
+            let default_port = if scheme == "https" { ":443" } else { ":80" };
+            Ok(format!("{scheme}://{}", host.trim_suffix(default_port)))
+        }
+        _other => Err(format!(
+            "{given:?} is not an origin; write a scheme and a host without a path, such as \"https://app.example\""
+        )),
     }
 }
 

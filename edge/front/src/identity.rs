@@ -6,7 +6,6 @@
 //! in the same way.
 
 pub mod client_credential;
-pub mod peer;
 mod rejections;
 pub mod verifier;
 
@@ -28,7 +27,7 @@ use wire::responses::Confinement;
 use wire::stored::ObjectOwner;
 
 use crate::ingress::headers::{AZURE_KEY_HEADER, GATEWAY_KEY, KEY_HEADERS};
-use crate::ingress::{CertificateRefusal, ClientLocation};
+use crate::ingress::{CertificateRefusal, ClientCertificate, ClientLocation, ClientPeer};
 use crate::snapshot::external::ExternalCaller;
 use crate::snapshot::resolutions::NameResolution;
 use crate::snapshot::rules::RuleTable;
@@ -43,6 +42,8 @@ pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";
 
 /// A longer value is a token: a JWT, or one that is refused without being hashed.
 const MAX_KEY_BYTES: usize = 512;
+/// The API key of clients that authenticate by certificate, but whose SDK must send a key.
+const CERTIFICATE_PLACEHOLDER: &[u8] = b"certificate";
 
 /// The reason why a client is not authenticated or not allowed at this edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -421,6 +422,45 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, AuthError> {
 /// The SHA-256 hash by which a key is looked up.
 pub fn hash(key: &[u8]) -> KeyHash {
     KeyHash::of_digest(digest::digest(&digest::SHA256, key).as_ref())
+}
+
+/// The key that `certificate` authenticates, unless the request has a credential of its own.
+///
+/// # Errors
+/// The error of that credential, or the reason why the certificate is refused.
+pub fn key_or_certificate(
+    sent: Result<KeyHash, AuthError>,
+    certificate: &ClientCertificate,
+    snapshots: &SnapshotStore,
+    (now, wall): (Mono, WallMs),
+) -> Result<KeyHash, AuthError> {
+    if sent != Err(AuthError::Missing) && sent != Ok(hash(CERTIFICATE_PLACEHOLDER)) {
+        return sent;
+    }
+    if snapshots.age(now) == std::time::Duration::MAX {
+        return Err(AuthError::NoConfiguration);
+    }
+    let snapshot = snapshots.load();
+    let found = certificate.keys.iter().find_map(|key| Some((*key, snapshot.principal(key)?)));
+    let policy = found.map(|(_key, principal)| &principal.tenant_policy);
+    certificate.verify(policy, wall).map_err(AuthError::Certificate)?;
+    found.map(|(key, _principal)| key).ok_or(AuthError::NoSuchKey)
+}
+
+/// Checks the allow-lists, and the certificate if `key` came from it: a socket outlives the request that opened it.
+///
+/// # Errors
+/// [`AuthError`] if the client may not use the key.
+pub fn check_peer(
+    peer: &ClientPeer,
+    (key, principal): (&KeyHash, &Principal),
+    wall: impl FnOnce() -> WallMs,
+) -> Result<(), AuthError> {
+    if let Some(certificate) = peer.certificate.as_ref().filter(|certificate| certificate.keys.contains(key))
+    {
+        certificate.verify(Some(&principal.tenant_policy), wall()).map_err(AuthError::Certificate)?;
+    }
+    if principal.allows_address(peer.address) { Ok(()) } else { Err(AuthError::AddressDenied(peer.address)) }
 }
 
 #[cfg(test)]

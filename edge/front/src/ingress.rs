@@ -44,12 +44,10 @@ pub use certificate::{TlsError, check_tls_files};
 pub(crate) use client_certificate::CertificateRefusal;
 pub use client_certificate::ClientCertificate;
 pub use decompress::ContentCoding;
-pub use listener::BindError;
-pub use listener::{ListenerOpener, Listeners};
-pub use paths::{CallKind, Endpoint};
+pub use listener::{BindError, ListenerOpener, Listeners};
 pub use paths::{
-    CallTarget, MCP_METADATA, PathError, PathMatch, check_header_size, form, is_forwarded, match_endpoint,
-    match_path, parameter, query,
+    CallKind, CallTarget, Endpoint, MCP_METADATA, PathError, PathMatch, check_header_size, form,
+    is_forwarded, match_endpoint, match_path, parameter, query,
 };
 pub use response::{BodyAbortedError, BodyEnd, BodySender, ResponseBody};
 pub use stalls::StallMonitor;

@@ -10,7 +10,6 @@ mod identity;
 mod level;
 pub mod persist;
 mod pump;
-mod records;
 mod session;
 
 use std::collections::BTreeSet;
@@ -30,10 +29,12 @@ use prometheus_client::metrics::gauge::Gauge;
 use runtime::{Host, StopHandle, StopToken};
 use settings::HostPort;
 use wire::control::NodeAddr;
+use wire::recovery::{MAX_PART_ROWS, RecordsPart, RecordsSummary};
 
 use crate::budget::Budgets;
-pub use persist::saved_members;
 use session::ControlSession;
+
+pub use persist::saved_members;
 
 /// A central node that does not connect within this time is retried after the others.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(800);
@@ -452,6 +453,30 @@ pub fn snapshot_path(data: &Path) -> PathBuf {
 
 /// Round-trip times to nodes.
 type NodeRtts = Vec<(Name, Duration)>;
+
+/// The edge's keys and leases, in the order in which they are sent. The work grows with their number.
+fn collect_records(snapshots: &SnapshotStore, budgets: &Budgets, now: Mono) -> Vec<RecordsPart> {
+    let snapshot = snapshots.load();
+    let (leases, incarnations) = budgets.lease_records();
+    let catalog = snapshot.catalog();
+    let keys: Vec<_> = catalog.keys.values().map(|key| (key.hash, key.revoked)).collect();
+    let expiries: Vec<_> = catalog.keys.values().filter_map(|key| Some((key.hash, key.expires()?))).collect();
+    let leased: BTreeSet<_> = leases.iter().map(|lease| lease.budget.budget()).collect();
+    let named = catalog.budgets.values().filter(|budget| leased.contains(&budget.id));
+    let names: Vec<_> = named.map(|budget| (budget.id, budget.name.clone())).collect();
+    let summary = RecordsSummary {
+        stamp: snapshot.stamp(),
+        age_ms: u64::try_from(snapshots.age(now).as_millis()).unwrap_or(u64::MAX),
+        nodes: snapshots.nodes().to_vec(),
+        incarnations,
+    };
+    let keys = keys.chunks(MAX_PART_ROWS).map(|rows| RecordsPart::Keys(rows.to_vec()));
+    let expiries = expiries.chunks(MAX_PART_ROWS).map(|rows| RecordsPart::Expiries(rows.to_vec()));
+    let names = names.chunks(MAX_PART_ROWS).map(|rows| RecordsPart::Budgets(rows.to_vec()));
+    let leases = leases.chunks(MAX_PART_ROWS).map(|rows| RecordsPart::Leases(rows.to_vec()));
+    // The summary is sent last, so central can tell complete records from interrupted ones.
+    keys.chain(expiries).chain(names).chain(leases).chain([RecordsPart::End(summary)]).collect()
+}
 
 #[cfg(test)]
 mod tests;

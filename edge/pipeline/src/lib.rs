@@ -45,7 +45,7 @@ use edge_front::rejection::{HandlerResult, Rejection};
 use edge_route::arrival::Arrival;
 use edge_route::arrival::origin::CallOrigin;
 use edge_route::convert::ParsedCall;
-use edge_route::destination::clearance::Clearance;
+use edge_route::destination::Clearance;
 use edge_route::request::CallRequest;
 use edge_route::routing::CallRoute;
 use edge_stages::background::BackgroundRun;

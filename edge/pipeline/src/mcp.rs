@@ -13,13 +13,11 @@
 //! | [`reply`] | Responses and errors for clients. |
 
 mod call;
-mod guard;
 mod identity;
 mod listen;
 mod lookup;
 mod reply;
 mod running;
-mod sessions;
 mod stream;
 
 use std::pin::pin;
@@ -28,6 +26,7 @@ use std::time::Duration;
 
 use base::Code;
 use bytes::Bytes;
+use content::BodyKind;
 use dialect::ClientApi;
 use edge_call::admission::AdmissionError;
 use edge_core::plan::ModelRole;
@@ -39,17 +38,26 @@ use edge_front::rejection::Rejection;
 use edge_route::arrival::Arrival;
 use edge_route::destination::{Approach, Destination, Scenario, Sender};
 use edge_route::request::CallRequest;
-use edge_route::upload::body::read_body;
+use edge_route::upload::read_body;
 use edge_stages::guardrails::{CallPolicy, tags};
+use futures_util::future::join_all;
 use http::{HeaderMap, Method, Response};
-use mcp::{Access, ClientMessage, Decision, Endpoint, Gateway, ReplyTo, RequestHeaders, ServerName};
+use mcp::{
+    Access, ClientMessage, Decision, Endpoint, Gateway, Initialization, ReplyTo, RequestHeaders, ServerName,
+    UpstreamRequest,
+};
+use wire::catalog::Operation;
 
-use super::mcp_servers::link::ServerLink;
-use super::mcp_servers::shared_sessions::SessionUser;
-use super::services::Edge;
-use guard::MessageGuard;
-pub use reply::rejection_response;
+use crate::mcp_servers::link::{EXCHANGE_TIMEOUT, ServerLink};
+use crate::mcp_servers::shared_sessions::SessionUser;
+use crate::services::Edge;
 use reply::{McpResult, RefusalError};
+
+pub use reply::rejection_response;
+
+/// The longest wait for all servers. A handshake takes two round trips.
+const SERVER_WAIT: Duration = Duration::from_secs(2);
+const SESSION_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
 /// An authenticated request.
 struct McpRequest<'a> {
@@ -357,4 +365,112 @@ fn destination<'a>(caller: &'a Caller, server: &ServerName, tool: Option<&str>) 
     let sender = Sender { caller, name: server.as_str(), scenario: Scenario::Exempt, call: None };
     let model = route.candidates().next()?;
     sender.check(model, Approach::new(route, ModelRole::Target, model)).ok()
+}
+
+/// The guardrails of one request. Each check returns the masked copy, or `None` if nothing changes.
+#[derive(Clone, Debug, Default)]
+struct MessageGuard(Option<Arc<CallPolicy>>);
+
+impl MessageGuard {
+    /// Checks a client's message.
+    async fn check_input(&self, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        self.check(BodyKind::Request(Operation::Mcp), message).await
+    }
+
+    /// Checks a message on which a tool of `server` acts.
+    async fn check_tool_input(&self, server: &str, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        let Some((masked, policy)) = self.check_input(message).await?.zip(self.0.as_ref()) else {
+            return Ok(None);
+        };
+        Box::pin(policy.restore_for_tool(server, masked)).await.map(Some)
+    }
+
+    /// Checks a server's message, and restores the request's values in it.
+    async fn check_output(&self, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        let checked = self.check(BodyKind::Response(Operation::Mcp), message).await?;
+        let Some(policy) = self.0.as_ref().filter(|_policy| !message.is_empty()) else { return Ok(checked) };
+        Ok(policy.restore_body(checked.as_ref().unwrap_or(message)).await?.or(checked))
+    }
+
+    /// Checks an event that the gateway wrote, whose message is on its last line. Returns the event to send.
+    async fn filter_event(&self, event: Bytes) -> Result<Bytes, Rejection> {
+        let Some(start) = self.0.as_ref().and_then(|_policy| memchr::memchr(b'{', &event)) else {
+            return Ok(event);
+        };
+        Ok(match self.check_output(&event.slice(start..event.trim_ascii_end().len())).await? {
+            Some(masked) => [&*event.slice(..start), &masked, b"\n\n"].concat().into(),
+            None => event,
+        })
+    }
+
+    async fn check(&self, kind: BodyKind, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        let Some(policy) = self.0.as_ref().filter(|_policy| !message.is_empty()) else { return Ok(None) };
+        let checked = Box::pin(policy.check_body(kind, message)).await;
+        let sent = checked.as_ref().ok().and_then(Option::as_ref).unwrap_or(message);
+        Box::pin(policy.log_mcp_message(kind, sent, checked.is_err())).await;
+        checked
+    }
+}
+
+/// The wait for the handshakes or lists of `count` servers. A single one delays no other, so it may take longer. No request
+/// waits for a server that is known to be down.
+const fn server_wait(count: usize) -> Duration {
+    if count == 1 { EXCHANGE_TIMEOUT } else { SERVER_WAIT }
+}
+
+impl McpRequest<'_> {
+    /// A server whose handshake fails stays usable through a shared session.
+    async fn initialize(&self, opening: Initialization<'_>) -> McpResult<Response<ResponseBody>> {
+        let edge = self.edge;
+        let catalogs = self.edge.mcp.catalogs();
+        let mut handshakes = Vec::new();
+        let steps: Vec<_> = opening.handshakes().collect();
+        let wait = server_wait(steps.len());
+        for (server, step) in steps {
+            let Some((catalog, state)) = catalogs.get(server).zip(edge.mcp.state(server)) else { continue };
+            let (is_down, link) = (state.last_fetch.borrow().is_down(), self.link(server));
+            if is_down && !catalog.is_personal {
+                continue;
+            }
+            let needs_session =
+                catalog.connected.as_ref().is_some_and(|known| known.connection.session_id.is_some());
+            handshakes.push(async move {
+                let connected = edge.host.timeout(wait, link.handshake(step)).await;
+                match &connected {
+                    Ok(Ok(connected)) => {
+                        state.seen.lock().add_instructions(catalog, connected, edge.host.wall());
+                    }
+                    Ok(Err(_refused)) if !needs_session => {}
+                    Ok(Err(_)) | Err(_) => state.refresh.notify_one(),
+                }
+                Some((link.server, connected.ok()?.ok()?))
+            });
+        }
+        let connected = join_all(handshakes).await.into_iter().flatten().collect();
+        let mut nonce = [0; 12];
+        edge.host.fill_random(&mut nonce);
+        let (closing, reply) = opening.finish(&connected, SESSION_LIFETIME, nonce)?;
+        for (server, request) in closing {
+            drop(self.link(&server).notify(request));
+        }
+        Ok(reply::response(&reply))
+    }
+
+    /// Waits briefly for the servers, so that they usually get a client's messages in order.
+    async fn notify(&mut self, requests: Vec<(ServerName, UpstreamRequest)>) -> McpResult<()> {
+        let guard = self.guard("");
+        let mut sending = Vec::new();
+        for (server, mut request) in requests {
+            if let Some(masked) = guard.check_tool_input(server.as_str(), &request.body.to_bytes()).await? {
+                request.body = masked.into();
+            }
+            let task = self.link(&server).notify(request).ok_or_else(|| {
+                let why = "Too many messages are on their way to MCP servers. Retry shortly.";
+                Rejection::new(Code::Overloaded, why).retry_after(Duration::from_secs(1))
+            })?;
+            sending.extend(self.edge.mcp.is_up(&server).then_some(task));
+        }
+        drop(self.edge.host.timeout(SERVER_WAIT, join_all(sending)).await);
+        Ok(())
+    }
 }

@@ -25,9 +25,8 @@ use json::framing::MAX_EVENT;
 use wire::call::CallTail;
 use wire::ledger::Outcome;
 
-use crate::cold_start;
 use crate::services::Edge;
-use crate::{respond, websocket};
+use crate::{cold_start, respond, websocket};
 use turns::SessionPolicy;
 
 /// Time for a cancelled response to report its usage; otherwise it is charged an estimate.

@@ -216,12 +216,7 @@ impl Edge {
         let Some(certificate) = connection.peer.as_ref().and_then(|peer| peer.certificate.as_ref()) else {
             return sent;
         };
-        identity::peer::key_or_certificate(
-            sent,
-            certificate,
-            &self.snapshots,
-            (self.host.now(), self.host.wall()),
-        )
+        identity::key_or_certificate(sent, certificate, &self.snapshots, (self.host.now(), self.host.wall()))
     }
 
     /// Authenticates `key`, and checks the client's address and certificate.
@@ -233,7 +228,7 @@ impl Edge {
     ) -> Result<identity::Caller, identity::AuthError> {
         let caller = identity::identify(key, &self.snapshots, now, || self.host.wall())?;
         if let Some(peer) = &connection.peer {
-            identity::peer::check(peer, (&key?, caller.principal().as_ref()), || self.host.wall())?;
+            identity::check_peer(peer, (&key?, caller.principal().as_ref()), || self.host.wall())?;
         }
         Ok(caller)
     }

@@ -4,24 +4,28 @@
 //! made of destinations and can only shrink. Dispatch needs that route, so no path to a model can leave the check out.
 
 pub mod bindings;
-pub mod clearance;
 mod lists;
-mod permitted;
 
+use std::ops::Deref;
 use std::sync::Arc;
 
-use base::Name;
-use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
+use base::{Code, Name};
+use edge_core::bound::CostBound;
+use edge_core::plan::{McpRoutes, ModelCandidate, ModelRole, ResolvedRoute};
 use edge_front::identity::Caller;
+use edge_front::ingress::headers::{self, Attribution};
+use edge_front::rejection::Rejection;
+use edge_front::snapshot::budgets::{self, PayingBudget};
+use ring::digest::Digest;
+use wire::catalog::policy::ProviderTool;
 use wire::catalog::policy::lifecycle::NotLive;
-use wire::catalog::policy::provider_tools::ProviderTool;
 use wire::catalog::policy::rule::{Rule, RuleException};
 use wire::catalog::{Dialect, Operation};
 
 use crate::convert::ParsedCall;
+use crate::request::CallRequest;
+
 pub use lists::{NameError, find_name, is_replaced, may_use_tool};
-pub(crate) use permitted::PermittedModels;
-pub use permitted::payers;
 
 /// The reason why data may not go to a model. Clients read the text, so it names no other tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -106,6 +110,17 @@ pub struct Destination<'a> {
 impl<'a> Destination<'a> {
     pub const fn model(&self) -> &'a Arc<ModelCandidate> {
         self.model
+    }
+
+    /// The exception to the check: an MCP server for the messages that fetch its lists and maintain its sessions. A client
+    /// causes those only at servers that the check has offered to it.
+    pub fn for_mcp_control(routes: &'a McpRoutes) -> Option<Self> {
+        Some(Self { model: routes.route(None).candidates().next()?, baseline: None })
+    }
+
+    /// The other exception: a request that only cancels or deletes a response which `model` has made.
+    pub const fn for_cleanup(model: &'a Arc<ModelCandidate>) -> Self {
+        Self { model, baseline: None }
     }
 }
 
@@ -310,4 +325,88 @@ impl Denial {
 
 const fn require(holds: bool, denial: Denial) -> Result<(), Denial> {
     if holds { Ok(()) } else { Err(denial) }
+}
+
+/// The name that a response was requested under, and the guardrails that it has passed. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Clearance {
+    name: Option<Arc<str>>,
+    guardrails: Arc<[Digest]>,
+}
+
+impl Clearance {
+    pub fn of(caller: &Caller, name: Option<&str>) -> Self {
+        let guardrails = bindings::guardrails(caller, name).iter().map(|one| one.digest).collect();
+        Self { name: name.map(Arc::from), guardrails }
+    }
+
+    /// The clearance of a request for `name`, if its response can be replayed or resumed.
+    pub fn if_repeatable(CallRequest { arrival, caller, .. }: &CallRequest, name: &str) -> Option<Self> {
+        let is_repeatable = arrival.idempotency_key.is_some()
+            || (arrival.has_options && arrival.headers.contains_key(headers::RESUMABLE));
+        is_repeatable.then(|| Self::of(caller, Some(name)))
+    }
+
+    /// # Errors
+    /// [`Rejection`] if `caller` may no longer request the name, or has an enforced guardrail that is new or changed.
+    pub fn check(&self, caller: &Caller) -> Result<(), Rejection> {
+        let name = self.name.as_deref();
+        if name.is_some_and(|name| find_name(caller, name).is_err()) {
+            let why = "The API key may no longer use the model of this response. GET /v1/models lists what it may use.";
+            return Err(Rejection::new(Code::Forbidden, why));
+        }
+        let has_passed =
+            |needed: &Digest| self.guardrails.iter().any(|passed| passed.as_ref() == needed.as_ref());
+        if bindings::guardrails(caller, name).iter().any(|one| one.is_enforced() && !has_passed(&one.digest))
+        {
+            let why = "A guardrail now applies that has not checked this response. Send the original request again.";
+            return Err(Rejection::new(Code::GuardrailBlocked, why));
+        }
+        Ok(())
+    }
+}
+
+/// The index of each model that has passed the check, with the call's cost bound there. No model can be added.
+#[derive(Debug)]
+pub(crate) struct PermittedModels(Vec<(usize, CostBound)>);
+
+impl PermittedModels {
+    pub(crate) fn new(destinations: &[(Destination<'_>, CostBound)]) -> Self {
+        Self(destinations.iter().map(|(destination, bound)| (destination.model.index, *bound)).collect())
+    }
+
+    /// The `model` as a destination, if it is among these.
+    pub(crate) fn destination<'a>(&self, model: &'a Arc<ModelCandidate>) -> Option<Destination<'a>> {
+        self.0
+            .iter()
+            .any(|(index, _bound)| *index == model.index)
+            .then_some(Destination { model, baseline: None })
+    }
+
+    pub(crate) fn retain(&mut self, keeps: impl FnMut(&(usize, CostBound)) -> bool) {
+        self.0.retain(keeps);
+    }
+
+    pub(crate) fn bounds_mut(&mut self) -> impl Iterator<Item = (&usize, &mut CostBound)> {
+        self.0.iter_mut().map(|(model, bound)| (&*model, bound))
+    }
+}
+
+impl Deref for PermittedModels {
+    type Target = [(usize, CostBound)];
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+/// All budgets that pay for a call that one of `destinations` serves.
+pub fn payers<'a>(
+    caller: &Caller,
+    attribution: &Attribution,
+    destinations: impl Iterator<Item = Destination<'a>> + Clone,
+) -> Vec<PayingBudget> {
+    let models = destinations
+        .map(|one| (one.model.as_ref(), one.baseline.filter(|_| !base::mutant!(CanaryOutsideBudget))));
+    budgets::payers(caller.principal(), attribution, models, caller.snapshot().model_budgets())
 }

@@ -13,9 +13,7 @@ use http::HeaderMap;
 use runtime::Elapsed;
 use wire::call::CallHead;
 use wire::catalog::Timeouts;
-use wire::catalog::policy::CallerPolicy;
-use wire::catalog::policy::overrides::{Override, ShortenedTimeouts};
-use wire::catalog::policy::strategy::Strategy;
+use wire::catalog::policy::{CallerPolicy, Override, ShortenedTimeouts, Strategy};
 
 use crate::route_trace::RouteTrace;
 

@@ -18,7 +18,6 @@ mod mcp;
 mod next_attempt;
 mod outages;
 pub mod placed;
-mod region_pin;
 mod rejections;
 pub mod rollouts;
 mod router;
@@ -39,7 +38,7 @@ use edge_core::plan::{FailoverPlan, InvalidName, ModelCandidate, ModelRole, Reso
 use edge_core::score::learned::LearningContext;
 use edge_front::identity::Caller;
 use edge_link::regions::SteeringContext;
-use wire::catalog::policy::provider_tools::ProviderTool;
+use wire::catalog::policy::ProviderTool;
 use wire::catalog::{Operation, Residency};
 use wire::prompt::PromptChain;
 
@@ -47,11 +46,12 @@ use crate::arrival::Arrival;
 use crate::convert::ParsedCall;
 use crate::destination::{self, Approach, Destination, Scenario, Sender};
 use crate::route_trace::RouteTrace;
-pub use call_route::CallRoute;
 use downgrade::DowngradeKinds;
-use filters::Candidates;
-pub use router::Router;
+use filters::{Candidates, ExclusionReason};
 use scores::ScoreContext;
+
+pub use call_route::CallRoute;
+pub use router::Router;
 
 /// The reason why a call has no target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -413,5 +413,45 @@ pub fn served_by(path: &UpstreamPath) -> String {
         UpstreamPath::Direct => "direct".to_owned(),
         UpstreamPath::Peer(link) => ["peer:", link.region.as_str()].concat(),
         UpstreamPath::Central(link) => ["relay:", link.node.as_str()].concat(),
+    }
+}
+
+/// Removes the models that the pinned region does not serve.
+///
+/// # Errors
+/// [`RouteError`] if the region is outside the call's residency or serves none of them.
+fn retain_pinned(left: &mut Candidates<'_>, context: &RoutingContext<'_>) -> Result<(), RouteError> {
+    let Some(pin) = context.arrival.overrides.region() else { return Ok(()) };
+    let residency = context.caller.residency();
+    if !residency.allows(pin) {
+        return Err(RouteError::PinOutsideResidency(pin.clone(), residency.clone()));
+    }
+    let is_any = left.require(|candidate, ()| {
+        let is_served = (candidate.local && *pin == context.router.node.region)
+            || candidate.regions.contains(pin)
+            || (candidate.relayed && candidate.provider_region.as_ref() == Some(pin));
+        (!is_served).then(|| ExclusionReason::RegionPin(pin.clone()))
+    });
+    if is_any { Ok(()) } else { Err(RouteError::NotInPinnedRegion(pin.clone())) }
+}
+
+/// The region in which a path's upstream runs; `None` for a provider that declares none.
+fn serving_region<'a>(
+    candidate: &'a ModelCandidate,
+    path: &'a UpstreamPath,
+    home: &'a RegionName,
+) -> Option<&'a RegionName> {
+    match path {
+        UpstreamPath::Local => Some(home),
+        UpstreamPath::Peer(link) => Some(&link.region),
+        UpstreamPath::Central(_) | UpstreamPath::Direct => candidate.provider_region.as_ref(),
+    }
+}
+
+impl CallRoute {
+    /// Whether the client chose the region. The call's latency and errors then say nothing about the model as other
+    /// calls reach it, and stay out of its score and standing.
+    pub const fn is_pinned(&self) -> bool {
+        self.pin.is_some()
     }
 }

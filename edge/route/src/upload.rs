@@ -1,31 +1,33 @@
 //! Reads a multipart form to its end, in constant memory, before admission: fields may come in any order, a hold needs
 //! the size, and each attempt reads the form again.
 
-pub mod body;
 pub mod body_tags;
-pub mod end_user;
 pub mod infer;
 pub mod json_text;
-pub mod media_type;
 pub mod temp_file;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Code;
+use base::{Code, UserHash};
 use bytes::Bytes;
+use dialect::ClientApi;
 use dialect::canon::ConversionError;
 use dialect::framing::multipart::{MultipartError, MultipartItem, MultipartParser, PartHeader};
 use edge_front::config::Config;
-use edge_front::identity::Caller;
+use edge_front::identity::{self, Caller};
 use edge_front::ingress::idempotency_key::IDEMPOTENCY_KEY;
-use edge_front::ingress::{BodyError, ContentCoding, RequestBody};
+use edge_front::ingress::{BodyError, BodyLimits, ContentCoding, RequestBody, headers};
 use edge_front::rejection::Rejection;
 use egress::MemoryBudget;
 use http::HeaderMap;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
+use json::{Edits, IndexedJson, index};
 use ring::digest::{Context, Digest, SHA256};
+use serde_json::Value;
+use wire::catalog::Operation;
 
 use crate::context::NodeContext;
 use temp_file::{StoredBytes, TempStorage, UploadWriter};
@@ -35,6 +37,8 @@ const MAX_PARTS: usize = 64;
 
 /// Total bytes of all text fields; an image prompt may have 32,000 characters.
 const MAX_TEXT_BYTES: usize = 256 * 1024;
+/// A longer name is not searched for a session.
+const MAX_PARSED_BYTES: usize = 4_096;
 
 /// The node's limits and temporary storage for multipart uploads.
 #[derive(Debug)]
@@ -97,7 +101,7 @@ impl MultipartForm {
         headers: &HeaderMap,
         body: RequestBody,
     ) -> Result<Self, Rejection> {
-        media_type::check_unencoded(headers)?;
+        check_unencoded(headers)?;
         let header = |name| headers.get(name)?.to_str().ok();
         let parser = header(CONTENT_TYPE).and_then(MultipartParser::new).ok_or_else(|| {
             Rejection::new(
@@ -126,7 +130,7 @@ impl MultipartForm {
         }
         // A compressed form is decoded in memory, so it is limited like a JSON body.
         if !ContentCoding::of(headers)?.is_empty() {
-            body = RequestBody::Buffered(Some(body::read_body(&uploads.node, caller, headers, body).await?));
+            body = RequestBody::Buffered(Some(read_body(&uploads.node, caller, headers, body).await?));
         }
         let digest = headers.contains_key(IDEMPOTENCY_KEY).then(|| Context::new(&SHA256));
         let writer = uploads.scratch.writer(&caller.principal().tenant);
@@ -291,5 +295,217 @@ impl FormReader<'_> {
             }
         }
         Ok(MultipartForm { parts, stored, boundary, digest: digest.map(Context::finish) })
+    }
+}
+
+/// Counts the edited copy of a body in the memory budget, until it is dropped.
+pub fn hold_copy(node: &NodeContext, caller: &Caller, copy: Bytes) -> Result<Bytes, Rejection> {
+    let mut held = node.body_memory.for_tenant(&caller.principal().tenant).buffer();
+    held.push(copy).map_err(BodyError::from)?;
+    Ok(held.finish())
+}
+
+/// Applies `edits` to a request, and counts the copy in the memory budget. Its unchanged long texts are not read again.
+pub fn hold_edited(
+    node: &NodeContext,
+    caller: &Caller,
+    json: &IndexedJson,
+    mut edits: Edits,
+) -> Result<IndexedJson, Rejection> {
+    let memory = node.body_memory.for_tenant(&caller.principal().tenant);
+    match json.edited_in(&mut edits, |len| memory.text_buffer(len).ok()) {
+        Some(edited) => Ok(edited),
+        None => hold_copy(node, caller, edits.apply_or_clone(json.body())).map(IndexedJson::new),
+    }
+}
+
+/// Buffers and decompresses a body, within the tenant's share of the memory budget.
+pub async fn read_body(
+    node: &NodeContext,
+    caller: &Caller,
+    headers: &HeaderMap,
+    body: RequestBody,
+) -> Result<Bytes, Rejection> {
+    let announced = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+    let memory = &node.body_memory.for_tenant(&caller.principal().tenant);
+    let allowed = BodyLimits { limit: node.limits.body_bytes, timeout: node.limits.body_timeout, memory };
+    Ok(body.read(&node.host, announced, &ContentCoding::of(headers)?, allowed).await?)
+}
+
+/// The headers describe a body that the edge cannot read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BodyFormatError {
+    #[error("the content type is not JSON")]
+    MediaType,
+    #[error("the body has a transfer encoding")]
+    Encoded,
+}
+
+impl From<BodyFormatError> for Rejection {
+    fn from(error: BodyFormatError) -> Self {
+        match error {
+            BodyFormatError::MediaType => Self::new(
+                Code::UnsupportedMediaType,
+                "The body must be JSON. Send the header `Content-Type: application/json`.",
+            ),
+            BodyFormatError::Encoded => Self::new(
+                Code::UnsupportedMediaType,
+                "The only supported Transfer-Encoding is chunked. Declare compression in Content-Encoding.",
+            ),
+        }
+    }
+}
+
+/// Checks, before the body is read, that the headers announce JSON.
+///
+/// # Errors
+/// [`BodyFormatError`] for another media type or a transfer encoding.
+pub fn check_json_headers(headers: &HeaderMap) -> Result<(), BodyFormatError> {
+    check_unencoded(headers)?;
+    if headers.get(CONTENT_TYPE).is_none_or(|value| is_json(value.as_bytes())) {
+        Ok(())
+    } else {
+        Err(BodyFormatError::MediaType)
+    }
+}
+
+/// Whether the body is a multipart form. Image edits may also be JSON.
+pub fn is_multipart(operation: Operation, headers: &HeaderMap) -> bool {
+    operation.takes_audio() || (operation.is_multipart() && check_json_headers(headers).is_err())
+}
+
+/// Checks that the body has no transfer encoding other than `chunked`.
+pub(crate) fn check_unencoded(headers: &HeaderMap) -> Result<(), BodyFormatError> {
+    // The last coding is `chunked`, or the length would be unknown; earlier codings are not supported.
+    if headers.get_all(TRANSFER_ENCODING).iter().any(|value| !is_chunked(value.as_bytes())) {
+        return Err(BodyFormatError::Encoded);
+    }
+    Ok(())
+}
+
+fn is_json(value: &[u8]) -> bool {
+    let essence = value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    essence.eq_ignore_ascii_case(b"application/json")
+}
+
+fn is_chunked(value: &[u8]) -> bool {
+    value.trim_ascii().eq_ignore_ascii_case(b"chunked")
+}
+
+/// The hash of the end user in a JSON `body`. A value that is not a string names nobody, and is left to the upstream.
+pub fn from_json(api: ClientApi, body: &IndexedJson) -> Option<UserHash> {
+    let [identifier, user, metadata] = body.root()?.fields(["safety_identifier", "user", "metadata"]).ok()?;
+    let hash = |value: Option<index::Value<'_>>| {
+        let name = value?.string()?;
+        headers::user_hash(without_session(&name).as_deref().unwrap_or(&name).as_bytes())
+    };
+    match api {
+        ClientApi::Openai | ClientApi::Responses => hash(identifier).or_else(|| hash(user)),
+        ClientApi::Anthropic => hash(metadata?.field("user_id").ok()?),
+        ClientApi::Gemini => None,
+    }
+}
+
+/// Whether a body in OpenAI's API may name a user. This is decided without parsing.
+pub fn is_mentioned(body: &[u8]) -> bool {
+    ["\"user\"", "\"safety_identifier\""]
+        .iter()
+        .any(|key| memchr::memmem::find(body, key.as_bytes()).is_some())
+}
+
+/// The part of a name that stays the same from session to session; `None` if it has no session.
+///
+/// Claude Code sends `{"device_id":…,"account_uuid":…,"session_id":…}`, or in older releases
+/// `user_DEVICE_account_ACCOUNT_session_UUID`, and proxies copy that to `user`. Both name the device, since the account is
+/// empty with an API key.
+fn without_session(name: &str) -> Option<String> {
+    let name = Some(name.trim()).filter(|name| name.len() <= MAX_PARSED_BYTES)?;
+    if !name.starts_with('{') {
+        let (user, session) = name.rsplit_once("_session_")?;
+        if let Some((device, _account)) =
+            user.strip_prefix("user_").and_then(|rest| rest.split_once("_account_"))
+        {
+            return Some(device.to_owned());
+        }
+        let is_uuid =
+            session.len() == 36 && session.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+        return is_uuid.then(|| user.to_owned());
+    }
+    let mut members: BTreeMap<String, Value> = serde_json::from_str(name).ok()?;
+    let count = members.len();
+    members.retain(|key, _value| {
+        let key = key.to_ascii_lowercase().replace(['_', '-'], "");
+        key != "session" && !key.ends_with("sessionid")
+    });
+    if members.len() == count {
+        return None;
+    }
+    let is_of_device = members.keys().all(|key| key == "device_id" || key == "account_uuid");
+    match members.get("device_id").and_then(Value::as_str) {
+        Some(device) if is_of_device && !device.is_empty() => Some(device.to_owned()),
+        _none if members.is_empty() => Some(String::new()),
+        _other => serde_json::to_string(&members).ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn only_json_without_a_transfer_encoding_is_read() {
+        let sent = |name, value: &'static str| {
+            let headers: HeaderMap = [(name, HeaderValue::from_static(value))].into_iter().collect();
+            check_json_headers(&headers)
+        };
+        assert_eq!(sent(CONTENT_TYPE, "application/json; charset=utf-8"), Ok(()));
+        assert_eq!(sent(CONTENT_TYPE, "text/plain"), Err(BodyFormatError::MediaType));
+        assert_eq!(sent(CONTENT_TYPE, "application/x-www-form-urlencoded"), Err(BodyFormatError::MediaType));
+        assert_eq!(sent(TRANSFER_ENCODING, "gzip, chunked"), Err(BodyFormatError::Encoded));
+        assert_eq!(sent(TRANSFER_ENCODING, "Chunked"), Ok(()));
+        assert_eq!(check_json_headers(&HeaderMap::new()), Ok(()));
+    }
+
+    #[test]
+    fn a_session_is_no_part_of_a_user() {
+        for (name, user) in [
+            (r#"{"device_id":"4ec4","account_uuid":"","session_id":"1"}"#, "4ec4"),
+            (r#"{"session_id":"2","parent_session_id":"1","account_uuid":"a","device_id":"4ec4"}"#, "4ec4"),
+            ("user_4ec4_account__session_3", "4ec4"),
+            ("ann_session_00000000-0000-4000-8000-000000000001", "ann"),
+            (r#"{"user":"ann", "sessionId":1, "device_id":"d"}"#, r#"{"device_id":"d","user":"ann"}"#),
+            (r#"{"session_id":"1"}"#, ""),
+            (r#"{"user": "ann"}"#, r#"{"user": "ann"}"#),
+            ("jam_session_fan", "jam_session_fan"),
+        ] {
+            let body = serde_json::json!({"user": name, "metadata": {"user_id": name}}).to_string();
+            for api in [ClientApi::Anthropic, ClientApi::Openai, ClientApi::Responses] {
+                assert_eq!(
+                    from_json(api, &body.clone().into()),
+                    headers::user_hash(user.as_bytes()),
+                    "{name}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn each_api_names_its_user_in_its_own_field() {
+        let ann = headers::user_hash(b"ann");
+        let nobody = None;
+        for (api, body, expected) in [
+            (ClientApi::Openai, r#"{"messages":[{"role":"user"}], "user" : " \u0061nn "}"#, ann),
+            (ClientApi::Responses, r#"{"user":"bob","safety_identifier":"ann"}"#, ann),
+            (ClientApi::Openai, r#"{"user":"ann","safety_identifier":null,"metadata":7}"#, ann),
+            (ClientApi::Anthropic, r#"{"metadata":{"user_id":"ann"},"user":"bob"}"#, ann),
+            (ClientApi::Openai, r#"{"metadata":{"user":"ann","user_id":"ann"}}"#, nobody),
+            (ClientApi::Openai, r#"{"user":""}"#, nobody),
+            (ClientApi::Openai, r#"{"user":{"id":"ann"}}"#, nobody),
+            (ClientApi::Gemini, r#"{"user":"ann"}"#, nobody),
+        ] {
+            assert_eq!(from_json(api, &body.into()), expected, "{body}");
+        }
     }
 }

@@ -19,7 +19,7 @@ use edge_pipeline::services::Edge;
 use geodns::{GeoService, GeoSources, GeoStartError};
 use mesh::FrameSender;
 use runtime::{Host, StopHandle, StopToken};
-use wire::catalog::dns::ManagedZone;
+use wire::catalog::ManagedZone;
 use wire::dns::{Announcement, DnsProblem, DnsReport};
 use wire::frame::FrameKind;
 use wire::health::{HealthReport, REPORT_INTERVAL};

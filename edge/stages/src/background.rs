@@ -26,7 +26,7 @@ use edge_front::identity::Caller;
 use edge_front::ingress::ResponseBody;
 use edge_front::rejection::Rejection;
 use edge_link::budget::spool::intents::IntentLog;
-use edge_route::destination::clearance::Clearance;
+use edge_route::destination::Clearance;
 use egress::MemoryBudget;
 use runtime::{Lock, StopHandle};
 use tokio::sync::watch;

@@ -14,9 +14,11 @@ use edge_route::arrival::Arrival;
 use edge_route::context::NodeContext;
 use edge_route::convert::{self, ParsedCall, large};
 use edge_route::request::{CallRequest, RequestDetails};
-use edge_route::upload::body::{hold_copy, read_body};
 use edge_route::upload::infer::InferUpload;
-use edge_route::upload::{MultipartForm, Uploads, body_tags, end_user, json_text, media_type};
+use edge_route::upload::{
+    MultipartForm, Uploads, body_tags, check_json_headers, from_json, hold_copy, is_mentioned, is_multipart,
+    json_text, read_body,
+};
 use egress::BodyBuffer;
 use json::IndexedJson;
 use wire::attributes::TextSet;
@@ -66,12 +68,11 @@ pub async fn read_call(
 ) -> Result<ReceivedCall, Rejection> {
     let node = &*uploads.node;
     let headers = &arrival.headers;
-    let received = if arrival.target.verb == CallKind::MappedInfer
-        || media_type::is_multipart(arrival.operation, headers)
+    let received = if arrival.target.verb == CallKind::MappedInfer || is_multipart(arrival.operation, headers)
     {
         Box::pin(read_upload(uploads, arrival, caller, body, details)).await?
     } else {
-        media_type::check_json_headers(headers)?;
+        check_json_headers(headers)?;
         let body = read_body(node, caller, headers, body).await?;
         details.bytes_in = body.len() as u64;
         read_json(node, store, arrival, caller, body, details).await?
@@ -120,8 +121,8 @@ async fn read_json(
     let mut tags = arrival.attribution.tags.clone();
     details.has_body_tags = is_text && body_tags::read_json(api, &json, &mut tags)?;
     // Tensors are indexed only if a user may be named among them.
-    let may_name_user = is_text || end_user::is_mentioned(json.body());
-    let user = may_name_user.then(|| end_user::from_json(api, &json)).flatten();
+    let may_name_user = is_text || is_mentioned(json.body());
+    let user = may_name_user.then(|| from_json(api, &json)).flatten();
     Ok(ReceivedCall { call, references, content: json.into_body(), user, tags })
 }
 

@@ -24,7 +24,7 @@ use edge_route::convert::{ParsedCall, large};
 use edge_route::request::CallRequest;
 use edge_route::routing::Router;
 use edge_route::routing::rules::confinement;
-use edge_route::upload::body::hold_copy;
+use edge_route::upload::hold_copy;
 use json::IndexedJson;
 use runtime::Host;
 use wire::call::BackgroundMode;

@@ -4,18 +4,16 @@
 //! touches no limit, budget, queue share or receipt of the tenant; it goes only where the tenant's data may. It has a request
 //! id of its own, batch priority and one attempt, and is dropped wherever a client's call would wait in a queue.
 
-mod load;
-mod pair;
-
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::{Code, Priority, RequestId};
+use base::{Code, ModelName, Mono, Priority, RequestId};
 use bytes::Bytes;
 use edge_call::admission::Admission;
 use edge_call::admission::shadow::ShadowRefusal;
 use edge_call::dispatch::{Dispatcher, RemainingBody, StartedResponse};
-use edge_call::settle::{CallState, OpenCall, Settlement};
+use edge_call::settle::{CallHook, CallState, OpenCall, Settlement};
 use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
 use edge_front::snapshot::Principal;
 use edge_front::tokenize::Sampling;
@@ -26,13 +24,17 @@ use edge_route::convert::{self, ParsedCall};
 use edge_route::destination::{Approach, Denial, Scenario, Sender};
 use edge_route::request::{CallRequest, RequestDetails};
 use edge_route::routing::{self, CallRoute, RouteError, Router, RoutingContext};
+use runtime::Lock;
+use telemetry::metrics::{ShadowMeasures, ShadowMetrics};
 use wire::call::CallTail;
 use wire::catalog::Model;
-use wire::catalog::policy::shadow::ShadowTraffic;
-use wire::ledger::Outcome;
+use wire::catalog::policy::ShadowTraffic;
+use wire::ledger::{Outcome, Receipt};
 
-use load::{ShadowLoad, ShadowSlot};
-use pair::{ShadowPair, ShadowRole};
+/// The largest request body that is copied, in bytes.
+const MAX_BODY_BYTES: usize = 1 << 20;
+/// The bytes of all copied bodies in flight.
+const MAX_TOTAL_BYTES: usize = 16 << 20;
 
 /// The reason why a sampled call is not copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
@@ -295,4 +297,126 @@ async fn discard(
         },
     };
     state.settle(tail);
+}
+
+/// A call's side of a [`ShadowPair`].
+#[derive(Debug)]
+pub(crate) enum ShadowRole {
+    Primary(Arc<ShadowPair>),
+    Copy(Arc<ShadowPair>),
+}
+
+/// A call and its copy. Nothing is recorded if the copy is not admitted.
+#[derive(Debug)]
+pub(crate) struct ShadowPair {
+    metrics: ShadowMetrics,
+    primary: Lock<Option<ShadowMeasures>>,
+    copy: Lock<Option<ShadowMeasures>>,
+}
+
+impl ShadowPair {
+    fn new(metrics: ShadowMetrics) -> Self {
+        Self { metrics, primary: Lock::default(), copy: Lock::default() }
+    }
+}
+
+impl CallHook for ShadowRole {
+    /// Stores this side's measures.
+    fn on_settled(&self, open: &OpenCall, receipt: &Receipt, ended: Mono) {
+        let admitted = open.times.admitted.unwrap_or(open.arrival.started);
+        let side = match self {
+            Self::Primary(pair) => &pair.primary,
+            Self::Copy(pair) => &pair.copy,
+        };
+        *side.lock() = open.attempts.last.as_ref().map(|(attempt, _bound)| ShadowMeasures {
+            model: attempt.candidate.model.name.clone(),
+            outcome: receipt.outcome,
+            first_byte: open.times.first_byte.map(|at| at.since(admitted)),
+            total: ended.since(admitted),
+            usage: receipt.usage,
+            cost: receipt.cost,
+        });
+    }
+}
+
+impl Drop for ShadowPair {
+    fn drop(&mut self) {
+        if let Some((primary, copy)) = self.primary.lock().take().zip(self.copy.lock().take()) {
+            self.metrics.record_pair(&primary, &copy);
+        }
+    }
+}
+
+/// The copies in flight at one edge.
+#[derive(Debug, Default)]
+pub(crate) struct ShadowLoad(Arc<Lock<CopiesInFlight>>);
+
+/// Counts of the copies in flight. A model without any has no entry.
+#[derive(Debug, Default)]
+struct CopiesInFlight {
+    by_model: BTreeMap<ModelName, u32>,
+    bytes: usize,
+}
+
+/// One copy's part of the load, which is released on drop.
+#[derive(Debug)]
+struct ShadowSlot {
+    load: Arc<Lock<CopiesInFlight>>,
+    model: ModelName,
+    bytes: usize,
+}
+
+impl ShadowLoad {
+    /// Takes a slot for a copy whose body has `bytes`.
+    fn acquire(&self, settings: &ShadowTraffic, bytes: usize) -> Result<ShadowSlot, DropReason> {
+        if bytes > MAX_BODY_BYTES {
+            return Err(DropReason::TooLarge);
+        }
+        let mut load = self.0.lock();
+        if load.by_model.get(&settings.model).is_some_and(|copies| *copies >= settings.concurrency)
+            || load.by_model.values().sum::<u32>() >= ShadowTraffic::MAX_CONCURRENCY
+            || load.bytes + bytes > MAX_TOTAL_BYTES
+        {
+            return Err(DropReason::Busy);
+        }
+        *load.by_model.entry(settings.model.clone()).or_default() += 1;
+        load.bytes += bytes;
+        Ok(ShadowSlot { load: Arc::clone(&self.0), model: settings.model.clone(), bytes })
+    }
+}
+
+impl Drop for ShadowSlot {
+    fn drop(&mut self) {
+        let mut load = self.load.lock();
+        load.bytes = load.bytes.saturating_sub(self.bytes);
+        match load.by_model.get_mut(&self.model) {
+            Some(copies) if *copies > 1 => *copies -= 1,
+            Some(_) | None => _ = load.by_model.remove(&self.model),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_are_bounded_by_model_by_edge_and_by_memory() {
+        let to = |model: &str, concurrency| ShadowTraffic {
+            model: model.parse().unwrap(),
+            per_million: 1,
+            concurrency,
+        };
+        let load = ShadowLoad::default();
+        let fill = |settings: &ShadowTraffic, bytes| -> Vec<ShadowSlot> {
+            std::iter::from_fn(|| load.acquire(settings, bytes).ok()).collect()
+        };
+        let few = fill(&to("a", 2), 1);
+        let many = fill(&to("b", 256), 1);
+        assert_eq!((few.len(), many.len()), (2, 254));
+        drop((few, many));
+        assert_eq!(fill(&to("a", 256), MAX_BODY_BYTES).len(), 16);
+        assert_eq!(load.acquire(&to("a", 1), MAX_BODY_BYTES + 1).err(), Some(DropReason::TooLarge));
+        assert!(load.0.lock().by_model.is_empty());
+    }
 }

@@ -9,8 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use runtime::Host;
 use serde_json::{Value, json};
 use test_kit::fixtures;
-use wire::catalog::policy::certificates::{CertificateTrust, certificate_key};
-use wire::catalog::policy::{CallerPolicy, TenantPolicy};
+use wire::catalog::policy::{CallerPolicy, CertificateTrust, TenantPolicy, certificate_key};
 use wire::catalog::{Budget, BudgetScope, Catalog};
 
 use super::caller::{ALL, TestClient, Transport};

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use base::{Code, NanoUsd, Unit};
 use runtime::{AbortOnDrop, Host};
 use test_kit::TestResponse;
-use wire::catalog::policy::CallerPolicy;
-use wire::catalog::policy::overrides::Override;
+use wire::catalog::policy::{CallerPolicy, Override};
 use wire::catalog::{Catalog, TenantSteering};
 use wire::ledger::Outcome;
 

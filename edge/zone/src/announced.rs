@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use base::{Name, RegionName};
-use wire::catalog::dns::ManagedZone;
+use wire::catalog::ManagedZone;
 use wire::dns::Announcement;
 
 use crate::DomainName;

@@ -42,7 +42,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::ThinkingAdaptive
         | ApiFeature::ThinkingEffort
         | ApiFeature::ThinkingBudget => Changed("for Claude; reported as a loss for other models"),
-        ApiFeature::ServiceTier => Dropped(crate::priced_fields::tier::ONLY_IF_PRICED),
+        ApiFeature::ServiceTier => Dropped(crate::priced_fields::ONLY_IF_PRICED),
         ApiFeature::Metadata => Dropped("is not passed on to this API"),
         ApiFeature::ThoughtText => Dropped("this API accepts only reasoning that it signed"),
         ApiFeature::ImageUrl | ApiFeature::FileUrl | ApiFeature::StoredMedia => Refused(block::SEND_BYTES),

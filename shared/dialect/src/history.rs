@@ -7,7 +7,6 @@ mod bundle;
 mod cache;
 pub(crate) mod flatten;
 mod patch;
-mod pictures;
 mod reasoning;
 mod rejection;
 mod repair;
@@ -17,10 +16,10 @@ use wire::catalog::Dialect;
 use wire::catalog::traits::{EarlierReasoning, ModelTraits};
 
 use crate::ClientApi;
-use crate::canon::{ChatCall, LossReport};
+use crate::canon::{ChatCall, ChatRole, ChatTurn, ContentPart, LossReport, Media};
+
 pub use bundle::edit_bundled_reasoning;
 pub use patch::{AccountTag, PassthroughTagger, has_compaction, patch, separate_issuers, without_reasoning};
-pub(crate) use pictures::picture_bytes;
 pub use reasoning::continues_without_thinking;
 pub use rejection::RefusalText;
 pub use tagger::ResponseTagger;
@@ -33,6 +32,11 @@ const PLACEHOLDER_REASONING: &str = " ";
 
 const OTHER_FAMILY: &str = "only the model family that wrote this reasoning can read it";
 const DUPLICATE_ID: &str = "a repeated tool call id gets a suffix";
+const OPENING: &str = "![generated image](";
+const INLINE_OPENING: &str = "![generated image](data:";
+/// Stands for a generated picture in the history of a model that cannot be sent it.
+const STAND_IN: &str = "[generated image]";
+const NOT_SENT_BACK: &str = "a picture that a model generated is not sent back";
 
 /// The two ends of a call.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +96,7 @@ pub fn fit(call: &mut ChatCall, target: HistoryTarget<'_>, one_hour_held: bool, 
 pub(crate) fn restore(call: &mut ChatCall, client: ClientApi, losses: &mut LossReport) {
     match client {
         ClientApi::Openai | ClientApi::Gemini => call.turns.iter_mut().for_each(bundle::unpack),
-        ClientApi::Anthropic | ClientApi::Responses => pictures::remove_from_text(&mut call.turns, losses),
+        ClientApi::Anthropic | ClientApi::Responses => remove_from_text(&mut call.turns, losses),
     }
 }
 
@@ -103,4 +107,36 @@ const fn conversation_path(client: ClientApi) -> &'static str {
         ClientApi::Gemini => "contents[]",
         ClientApi::Responses => "input[]",
     }
+}
+
+fn to_markdown(media: &Media) -> String {
+    format!("{OPENING}{})", media.to_url("image/png"))
+}
+
+/// Removes inline pictures from earlier answers. As text, one would fill the context window.
+fn remove_from_text(turns: &mut [ChatTurn], losses: &mut LossReport) {
+    let answers = turns.iter_mut().filter(|turn| turn.role == ChatRole::Assistant);
+    for part in answers.flat_map(|turn| &mut turn.parts) {
+        let ContentPart::Text { text, .. } = part else { continue };
+        if !text.contains(INLINE_OPENING) {
+            continue;
+        }
+        let mut pieces = text.split(INLINE_OPENING);
+        let mut kept = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            kept.push_str(STAND_IN);
+            kept.push_str(piece.split_once(')').map_or("", |(_data, rest)| rest));
+        }
+        *text = kept;
+        losses.drop(losses.field_path(crate::canon::ApiFeature::Prefill), NOT_SENT_BACK);
+    }
+}
+
+/// A lower bound on the bytes that [`remove_from_text`] removes from a JSON string.
+pub(crate) fn picture_bytes(quoted: &[u8]) -> usize {
+    let is_data = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/=;,".contains(byte);
+    memchr::memchr_iter(b'!', quoted)
+        .filter_map(|at| quoted.get(at..)?.strip_prefix(INLINE_OPENING.as_bytes()))
+        .map(|rest| rest.iter().take_while(is_data).count())
+        .sum()
 }

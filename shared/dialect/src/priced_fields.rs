@@ -8,17 +8,18 @@
 mod find;
 mod responses;
 mod rewrite;
-pub(crate) mod tier;
 mod uses;
 
 use base::{HostedTool, PriceVersion, ServiceTier, Tokens};
 use bytes::Bytes;
+use serde_json::Value;
 use wire::catalog::{Dialect, Model, TIER_FIELDS, UnpricedAction};
 
 use crate::canon::{ApiFeature, ConversionError, LossReport};
+use rewrite::BodyRewrite;
+
 pub(crate) use find::{ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, is_one_hour_cache_control};
 pub(crate) use responses::{ResponsesFields, is_hosted_tool};
-use rewrite::BodyRewrite;
 pub use uses::search_result_tokens;
 
 /// The limit put on a tool that has a fee for each use and no limit.
@@ -31,6 +32,11 @@ const DROPPED: &str = "the model has no price for it";
 const ZERO_CAP: &str = "some servers read 0 as no limit";
 const LIMITED: &str = "set to 5, because each use has a fee";
 const UNAFFORDABLE: &str = "a budget cannot pay for its worst case";
+/// The loss of a service tier that a converted request does not carry.
+pub(crate) const ONLY_IF_PRICED: &str = "unless the model's price has that tier";
+/// The field that keeps OpenAI from using the project's own default tier.
+const PINNED_TIER_FIELD: &str = r#""service_tier":"default""#;
+
 const REFUSED: &str = "can change the price, the model or the output cap, and this model has no price for it; leave it \
                        out, or ask your operator to price or allow it";
 
@@ -146,7 +152,7 @@ impl PricedFields {
                 || model.request.set.contains_key(*name)
                 || model.request.remove.contains(*name)
         };
-        tier::request_field(model.dialect, ServiceTier::Flex).is_some() && !TIER_FIELDS.iter().any(is_chosen)
+        request_field(model.dialect, ServiceTier::Flex).is_some() && !TIER_FIELDS.iter().any(is_chosen)
     }
 
     /// The extras that the request can incur at `model`, if they have a price there. See also
@@ -157,17 +163,16 @@ impl PricedFields {
         passthrough: bool,
         max_tool_uses: Option<u32>,
     ) -> base::ChargeableExtras {
-        let tier =
-            self.tier().filter(|tier| passthrough || tier::request_field(model.dialect, *tier).is_some());
+        let tier = self.tier().filter(|tier| passthrough || request_field(model.dialect, *tier).is_some());
         let is_removed = TIER_FIELDS.iter().any(|name| model.request.remove.contains(*name));
         let mut extras = base::ChargeableExtras {
-            service_tier: tier::set_by_operator(model).or_else(|| tier.filter(|_| !is_removed)),
+            service_tier: set_by_operator(model).or_else(|| tier.filter(|_| !is_removed)),
             implicit_tier: (model.dialect == Dialect::Anthropic).then_some(ServiceTier::Priority),
             regional: model
                 .request
                 .set
                 .get("inference_geo")
-                .is_some_and(|set| tier::is_regional(set.trim_matches('"'))),
+                .is_some_and(|set| is_regional(set.trim_matches('"'))),
             // A workspace at Anthropic can have a default geography.
             implicit_region: model.dialect == Dialect::Anthropic
                 && model.upstream_name().starts_with("claude-"),
@@ -211,7 +216,7 @@ impl PricedFields {
                     losses.drop(field.location.path(), DROPPED);
                     rewrite.replace(&field.location, None);
                 }
-                (UnpricedAction::Allow, PricedFieldKind::AutoTier) if tier::must_pin(to) => {
+                (UnpricedAction::Allow, PricedFieldKind::AutoTier) if must_pin(to) => {
                     rewrite.replace(&field.location, None);
                 }
                 (UnpricedAction::Allow, _) if limited.is_none() => {
@@ -254,7 +259,7 @@ impl PricedFields {
 
     fn tier_member(&self, to: DestinationModel<'_>, losses: &mut LossReport) -> Option<&'static str> {
         if to.adds_flex {
-            return tier::request_field(to.model.dialect, ServiceTier::Flex);
+            return request_field(to.model.dialect, ServiceTier::Flex);
         }
         let has_unknown_tier = self.found.iter().any(|field| {
             (field.policy, field.kind) == ("service_tier", PricedFieldKind::Unpriced)
@@ -269,7 +274,7 @@ impl PricedFields {
         };
         let carried = sent
             .filter(is_wanted)
-            .and_then(|(field, tier)| Some((field, tier::request_field(to.model.dialect, tier)?)));
+            .and_then(|(field, tier)| Some((field, request_field(to.model.dialect, tier)?)));
         let member = match carried {
             _any if to.passthrough && (sent.is_some() || has_unknown_tier) => return None,
             Some((field, member)) => {
@@ -280,7 +285,7 @@ impl PricedFields {
                 });
                 member
             }
-            None if tier::must_pin(to) => tier::PINNED_TIER_FIELD,
+            None if must_pin(to) => PINNED_TIER_FIELD,
             None => return None,
         };
         Some(member)
@@ -396,4 +401,66 @@ impl FieldLocation {
 
 fn prices_tier(price: Option<&PriceVersion>, tier: ServiceTier) -> bool {
     price.is_some_and(|price| price.service_price(tier).is_some())
+}
+
+/// Parses a tier name from a request or response; `None` if it is unknown or leaves the choice to the provider.
+pub(crate) fn parse_tier(word: &str) -> Option<ServiceTier> {
+    match word.to_ascii_lowercase().trim_start_matches("service_tier_") {
+        "default" | "standard" | "standard_only" | "on_demand" | "unspecified" => Some(ServiceTier::Standard),
+        "flex" | "on_demand_flex" => Some(ServiceTier::Flex),
+        "priority" | "fast" | "on_demand_priority" => Some(ServiceTier::Priority),
+        "ultrafast" => Some(ServiceTier::Ultrafast),
+        _other => None,
+    }
+}
+
+/// The tier that a response names. Prepaid capacity and other unknown tiers are charged as the standard one.
+pub(crate) fn parse_served_tier(word: &str) -> Option<ServiceTier> {
+    let is_named = !matches!(word, "" | "auto" | "TRAFFIC_TYPE_UNSPECIFIED");
+    is_named.then(|| parse_tier(word).unwrap_or(ServiceTier::Standard))
+}
+
+/// Whether a value of Anthropic's `inference_geo` has a surcharge. Models that lack the choice report `not_available`.
+pub(crate) fn is_regional(geography: &str) -> bool {
+    !matches!(geography, "" | "global" | "not_available")
+}
+
+/// Returns OpenAI's name for a tier.
+pub(crate) const fn openai_name(tier: ServiceTier) -> &'static str {
+    if matches!(tier, ServiceTier::Standard) { "default" } else { tier.as_str() }
+}
+
+/// Returns the JSON field that requests `tier` in `dialect`; `None` if the API has no such tier.
+const fn request_field(dialect: Dialect, tier: ServiceTier) -> Option<&'static str> {
+    use ServiceTier::{Fast, Flex, Priority, Ultrafast};
+    Some(match (dialect, tier) {
+        (Dialect::Openai | Dialect::Responses, Flex) => r#""service_tier":"flex""#,
+        (Dialect::Openai | Dialect::Responses, Priority) => r#""service_tier":"priority""#,
+        (Dialect::Openai | Dialect::Responses, Ultrafast) => r#""service_tier":"ultrafast""#,
+        (Dialect::Gemini, Flex) => r#""serviceTier":"flex""#,
+        (Dialect::Gemini, Priority) => r#""serviceTier":"priority""#,
+        (Dialect::Bedrock, Flex) => r#""serviceTier":{"type":"flex"}"#,
+        (Dialect::Bedrock, Priority) => r#""serviceTier":{"type":"priority"}"#,
+        (Dialect::Anthropic, Fast) => r#""speed":"fast""#,
+        _none => return None,
+    })
+}
+
+/// Whether a request without a tier must name the standard one. An OpenAI project can default to a more expensive tier,
+/// which would be charged without being covered by the hold.
+fn must_pin(to: DestinationModel<'_>) -> bool {
+    matches!(to.model.dialect, Dialect::Openai | Dialect::Responses)
+        && to.price.is_some_and(|price| price.service_tiers.iter().any(|of| of.tier != ServiceTier::Flex))
+}
+
+/// The tier that the model's `request.set` puts into every request.
+fn set_by_operator(model: &Model) -> Option<ServiceTier> {
+    let of_field = |name: &&str| {
+        let value: Value = serde_json::from_str(model.request.set.get(*name)?).ok()?;
+        match (*name, value.get("type").unwrap_or(&value).as_str()?) {
+            ("speed", "fast") => Some(ServiceTier::Fast),
+            (_, word) => parse_tier(word),
+        }
+    };
+    TIER_FIELDS.iter().filter_map(of_field).max()
 }

@@ -3,23 +3,21 @@
 //! Samples are rescaled, and channels are mixed down to mono or copied from mono. Only an uploaded [`Recording`]
 //! is also decoded and resampled.
 
-mod inline;
 mod recording;
 mod samples;
-mod trailer;
 
 use std::fmt;
 use std::ops::Range;
 
 use audio::g711::Companding;
-use bytes::{Buf as _, BufMut as _};
+use base::base64;
+use bytes::{Buf as _, BufMut as _, Bytes};
+use memchr::{memchr, memmem};
 use wire::catalog::schema::{SampleFormat, WavSpec};
 
 pub use audio::extrapolated_duration_s;
 pub use audio::mp3::Mp3Scanner;
-pub use inline::convert_inline_audio;
 pub use recording::{Recording, Transcoder, Transcoding};
-pub use trailer::{check_trailer, trailer_range};
 
 /// The samples must start within this many bytes of the start of the file.
 pub const MAX_HEADER_BYTES: usize = 256 * 1024;
@@ -32,6 +30,10 @@ const FLOAT: u16 = 3;
 const A_LAW: u16 = 6;
 const MU_LAW: u16 = 7;
 const EXTENSIBLE: u16 = 0xfffe;
+/// The start of a JSON string whose base64 content begins with `RIFF`.
+const BASE64_RIFF_PREFIX: &[u8] = b"\"UklGR";
+/// Limit on the converted samples in one body, since widening multiplies their size.
+const MAX_CONVERTED_BYTES: u64 = 24 << 20;
 
 /// Audio is rejected. Displays the problem and a command that fixes it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -282,4 +284,90 @@ fn read(head: &[u8], len: u64) -> Result<Option<(PcmFormat, Range<u64>)>, String
 fn chunk(head: &[u8], at: usize) -> Option<(&[u8; 4], u32)> {
     let (name, rest) = head.get(at..)?.split_first_chunk()?;
     Some((name, u32::from_le_bytes(*rest.first_chunk()?)))
+}
+
+/// Tags that programs append without a chunk header: ID3 version 1 and 2, and APE.
+const BARE_TAGS: [&[u8]; 3] = [b"TAG", b"ID3", b"APETAGEX"];
+
+/// The bytes of a file of `len` bytes that follow its samples and their padding; empty unless it is valid uncompressed WAV.
+/// If the `data` size is too small, the remaining samples are there, and a server would drop them without notice.
+pub fn trailer_range(head: &[u8], len: u64) -> Range<u64> {
+    let data = is_wav(head).then(|| read(head, len).ok().flatten()).flatten();
+    data.map_or(len, |(_format, data)| data.end.next_multiple_of(2).min(len))..len
+}
+
+/// Checks that a trailer of `len` bytes consists of chunks, as far as its `prefix` shows.
+///
+/// # Errors
+/// [`BadAudioError`] if it does not and the model wants a format.
+pub fn check_trailer(prefix: &[u8], len: u64, wanted: Option<WavSpec>) -> Result<(), BadAudioError> {
+    let mut at = 0;
+    // One byte may remain where a writer's padding differs.
+    while wanted.is_some() && (at as u64).saturating_add(1) < len {
+        let rest = prefix.get(at..).unwrap_or_default();
+        let is_unseen = rest.len() < 8 && (prefix.len() as u64) < len;
+        if is_unseen || BARE_TAGS.iter().any(|tag| rest.starts_with(tag)) {
+            break;
+        }
+        let named =
+            chunk(rest, 0).filter(|(name, _size)| name.iter().all(|byte| (b' '..=b'~').contains(byte)));
+        let end = named.map(|(_name, size)| at.saturating_add(8).saturating_add(size as usize));
+        let Some(end) = end.filter(|end| *end as u64 <= len) else {
+            let problem = format!("has {} bytes after the end that its `data` chunk claims", len - at as u64);
+            return Err(BadAudioError { problem, wanted });
+        };
+        at = end.saturating_add(end % 2);
+    }
+    Ok(())
+}
+
+/// Checks each WAV file in `json` and converts it to the `wanted` format. All other bytes are preserved.
+///
+/// Every API carries audio as a base64 JSON string, so it is found without knowing the API.
+///
+/// # Errors
+/// [`BadAudioError`] for a bad file, or if a format is wanted and fewer than `recordings` files are WAV.
+pub fn convert_inline_audio(
+    json: &Bytes,
+    recordings: usize,
+    wanted: Option<WavSpec>,
+) -> Result<Bytes, BadAudioError> {
+    let mut out = Vec::new();
+    let mut copied = 0;
+    let mut found = 0;
+    let mut remaining = MAX_CONVERTED_BYTES;
+    for start in memmem::find_iter(json, BASE64_RIFF_PREFIX) {
+        let Some((end, file)) = decode_wav_string(json, start) else { continue };
+        found += 1;
+        let trailer = usize::try_from(trailer_range(&file, file.len() as u64).start).ok();
+        let trailer = trailer.and_then(|start| file.get(start..)).unwrap_or_default();
+        check_trailer(trailer, trailer.len() as u64, wanted)?;
+        let Some(conversion) = plan_conversion(&file, file.len() as u64, wanted)? else { continue };
+        remaining = remaining.checked_sub(conversion.data_len()).ok_or_else(|| BadAudioError {
+            problem: "is too long to be converted within a conversation".to_owned(),
+            wanted,
+        })?;
+        let [from, to] =
+            [conversion.data.start, conversion.data.end].map(|at| usize::try_from(at).unwrap_or_default());
+        let converted =
+            [conversion.header(), conversion.convert(file.get(from..to).unwrap_or_default())].concat();
+        out.extend_from_slice(json.get(copied..=start).unwrap_or_default());
+        out.extend_from_slice(base64::encode(converted).as_bytes());
+        copied = end;
+    }
+    if found < recordings {
+        plan_conversion(&[], 0, wanted)?;
+    }
+    Ok(if copied == 0 {
+        json.clone()
+    } else {
+        [&out, json.get(copied..).unwrap_or_default()].concat().into()
+    })
+}
+
+/// Decodes the WAV file in the string that opens at `start`. Returns the offset of the closing quote, and the file.
+fn decode_wav_string(json: &[u8], start: usize) -> Option<(usize, Vec<u8>)> {
+    let end = start + 1 + memchr(b'"', json.get(start + 1..)?)?;
+    let text: String = serde_json::from_slice(json.get(start..=end)?).ok()?;
+    Some((end, base64::decode(text.replace(['\r', '\n'], "")).ok().filter(|file| is_wav(file))?))
 }

@@ -7,11 +7,11 @@
 mod backlog;
 mod lanes;
 mod send;
-mod shares;
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
-use base::{Code, Mono, Name, Tokens};
+use base::{Code, Mono, Name, Tokens, Usage};
 use bytes::Bytes;
 use dialect::batch::BatchItem;
 use dialect::kserve::rest::JSON_LENGTH_HEADER;
@@ -23,8 +23,9 @@ use wire::catalog::policy::inference::BatchTerms;
 
 use crate::forward::progress::{PendingTail, cancelled_tail};
 use crate::{CallError, CallProgress, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
-pub(crate) use lanes::BatchLanes;
 use lanes::{Joined, LaneSlot};
+
+pub(crate) use lanes::BatchLanes;
 
 /// A larger call is sent alone: joining copies it, and its size outweighs a fixed cost per call.
 const MAX_CALL_BYTES: u64 = 1 << 20;
@@ -236,6 +237,97 @@ impl Drop for WaitingCall<'_> {
             } else {
                 CallProgress::Pending(Box::new(PendingTail::of_batch(self.egress.shared.host.clone(), reply)))
             };
+        }
+    }
+}
+
+/// A call's claim on the usage of its batch.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    /// The call's size: its counted or estimated tokens, or its rows.
+    weight: u64,
+    /// The most input tokens that the call can have; `None` if unbounded.
+    held_input: Option<Tokens>,
+}
+
+/// The shares sum to `total`, unless its input exceeds what all holds cover: a call never pays for more than it can have
+/// used. Each share of the time is at least 1 ms, because 0 stands for a call that was not batched.
+fn split_usage(total: &Usage, claims: &[Claim]) -> Vec<Usage> {
+    let weights: Vec<u64> = claims.iter().map(|claim| claim.weight.max(1)).collect();
+    let holds: Vec<u64> =
+        claims.iter().map(|claim| claim.held_input.map_or(u64::MAX, |held| held.0)).collect();
+    let unbounded = vec![u64::MAX; claims.len()];
+    let input = apportion(total.input.0, &weights, &holds);
+    let cached = apportion(total.cached_input.0, &weights, &input);
+    let output = apportion(total.output.0, &weights, &unbounded);
+    let busy_ms = apportion(total.busy_ms.into(), &weights, &unbounded);
+    let share = |(((input, cached), output), busy_ms): (((u64, u64), u64), u64)| Usage {
+        cached_input: Tokens(cached),
+        busy_ms: u32::try_from(busy_ms).unwrap_or(u32::MAX).max(1),
+        service_tier: total.service_tier,
+        ..Usage::of_text(Tokens(input), Tokens(output))
+    };
+    let mut shares: Vec<Usage> = input.into_iter().zip(cached).zip(output).zip(busy_ms).map(share).collect();
+    if let Some(total) = total.reported_cost {
+        for (share, cost) in shares.iter_mut().zip(apportion(total.0, &weights, &unbounded)) {
+            share.reported_cost = Some(base::NanoUsd(cost));
+        }
+    }
+    shares
+}
+
+/// Splits `total` in proportion to positive `weights`. The excess of a share over its cap goes to the others.
+fn apportion(total: u64, weights: &[u64], caps: &[u64]) -> Vec<u64> {
+    let mut shares = vec![0; weights.len()];
+    let mut open: Vec<(&mut u64, u128, u64)> = shares
+        .iter_mut()
+        .zip(weights)
+        .zip(caps)
+        .map(|((share, weight), cap)| (share, (*weight).into(), *cap))
+        .collect();
+    let mut remaining = u128::from(total);
+    let mut all_weight = weights.iter().copied().map(u128::from).sum::<u128>();
+    while let Some(at) =
+        open.iter().position(|(_share, weight, cap)| remaining * weight / all_weight >= u128::from(*cap))
+    {
+        let (share, weight, cap) = open.remove(at);
+        (*share, remaining, all_weight) = (cap, remaining - u128::from(cap), all_weight - weight);
+    }
+    // Each open share is now below its cap, and so has room for one more unit.
+    open.sort_by_key(|(_share, weight, _cap)| Reverse(remaining * weight % all_weight));
+    let mut left =
+        remaining - open.iter().map(|(_share, weight, _cap)| remaining * weight / all_weight).sum::<u128>();
+    for (share, weight, cap) in open {
+        let extra = left.min(1);
+        left -= extra;
+        *share = u64::try_from(remaining * weight / all_weight + extra).unwrap_or(cap);
+    }
+    shares
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_follow_the_weights_and_a_capped_one_passes_its_excess_on() {
+        assert_eq!(apportion(10, &[1, 1, 1], &[u64::MAX; 3]), [4, 3, 3]);
+        assert_eq!(apportion(100, &[1, 6, 3], &[u64::MAX; 3]), [10, 60, 30]);
+        assert_eq!(apportion(100, &[1, 6, 3], &[u64::MAX, 20, 50]), [30, 20, 50]);
+        assert_eq!(apportion(u64::MAX, &[u64::MAX; 2], &[u64::MAX; 2]), [1 << 63, (1 << 63) - 1]);
+    }
+
+    #[test]
+    fn shares_sum_to_the_total_or_to_the_caps_and_none_exceeds_its_cap() {
+        for case in 0..4_096_u64 {
+            let digit = |at: u64| (case >> (2 * at)) & 3;
+            let weights = [0, 1, 2].map(|at| 1 + 3 * digit(at));
+            let caps = [3, 4, 5].map(|at| 2 * digit(at));
+            for total in [0, 1, 5, 7, 11, 19] {
+                let shares = apportion(total, &weights, &caps);
+                assert_eq!(shares.iter().sum::<u64>(), total.min(caps.iter().sum()), "{weights:?} {caps:?}");
+                assert!(shares.iter().zip(caps).all(|(share, cap)| *share <= cap), "{weights:?} {caps:?}");
+            }
         }
     }
 }

@@ -4,7 +4,6 @@ pub(crate) mod api;
 pub(crate) mod background;
 pub mod engine;
 pub(crate) mod events;
-mod form;
 pub mod headers;
 mod large;
 pub(crate) mod mcp;
@@ -15,22 +14,20 @@ mod receive;
 pub(crate) mod request;
 mod send;
 pub(crate) mod source;
-pub mod verification;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use base::{Code, Elsewhere, Mono, Name, Usage};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue};
+use dialect::framing::multipart::{MultipartItem, MultipartParser};
+use futures_util::TryStreamExt as _;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use telemetry::redact::redact;
 use telemetry::trace::{TraceContext, Tracer};
-use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault};
+use upstream::{FailureVerdict, HealthSignal, ProviderQuota, UpstreamFault, classify_fault};
 use wire::call::{CallHead, Hop};
 
-use crate::call::events::UpstreamEvents;
-use crate::call::opaque::OpaqueStream;
-use crate::call::source::{AttemptTimeouts, BodySource, BodySourceParts, DeadlineTimer};
 use crate::capture::ExchangeRecorder;
 use crate::credential::{AccessTokenError, RequestAuth, client};
 use crate::forward::errors::{error_message, fault_message};
@@ -39,6 +36,9 @@ use crate::pool::instance::InstancePermit;
 use crate::spans::{AttemptOutcome, AttemptTrace};
 use crate::transport::dial::DialError;
 use crate::{MemoryFullError, Payload};
+use events::UpstreamEvents;
+use opaque::OpaqueStream;
+use source::{AttemptTimeouts, BodySource, BodySourceParts, DeadlineTimer};
 
 /// Maximum size in bytes of an error body that is read and passed to the client.
 pub(crate) const MAX_ERROR_BODY: usize = 64 * 1024;
@@ -48,6 +48,10 @@ const MAX_UPSTREAM_MESSAGE: usize = 300;
 
 /// Retry hint for an exhausted memory budget, whose recovery time is unknown.
 const RETRY_AFTER_MS: u32 = 1_000;
+/// The header with the upstream's limit on requests.
+pub const UPSTREAM_REQUEST_LIMIT: HeaderName = HeaderName::from_static("x-portolan-upstream-request-limit");
+/// The header with the upstream's limit on tokens.
+pub const UPSTREAM_TOKEN_LIMIT: HeaderName = HeaderName::from_static("x-portolan-upstream-token-limit");
 
 /// The inputs of one attempt.
 pub(crate) struct UpstreamAttempt<'a> {
@@ -415,7 +419,7 @@ impl UpstreamAttempt<'_> {
             client::copy_quota_headers(received, headers);
         }
         if self.call.is_verification() {
-            verification::add_announced_limits(received, headers, self.shared.host.wall());
+            add_announced_limits(received, headers, self.shared.host.wall());
         }
     }
 
@@ -427,4 +431,39 @@ impl UpstreamAttempt<'_> {
 /// Redacts and truncates an upstream error message for operators.
 pub(crate) fn redact_message(message: &str) -> Box<str> {
     redact(message, MAX_UPSTREAM_MESSAGE).into()
+}
+
+/// Adds the limits in the `upstream`'s headers to those for the `caller`. Clients never see them, because they describe the
+/// operator's account.
+pub(crate) fn add_announced_limits(upstream: &HeaderMap, caller: &mut HeaderMap, now: base::WallMs) {
+    let quota = ProviderQuota::read(|name| upstream.get(name)?.to_str().ok(), now);
+    for (name, quota) in [(UPSTREAM_REQUEST_LIMIT, quota.requests), (UPSTREAM_TOKEN_LIMIT, quota.tokens)] {
+        if let Some(limit) = quota.and_then(|quota| quota.limit) {
+            caller.insert(name, HeaderValue::from(limit));
+        }
+    }
+}
+
+/// The name and text of each part, in order. A file's text is its name. `None` if the form cannot be read. Files are not
+/// kept in memory.
+async fn read_fields(mut parser: MultipartParser, body: &Payload) -> Option<Vec<(String, String)>> {
+    let mut chunks = body.chunks();
+    let mut parts = Vec::new();
+    while !parser.is_complete() {
+        parser.push(&chunks.try_next().await.ok()??);
+        while let Some(item) = parser.pop().ok()? {
+            match item {
+                MultipartItem::PartHeader(header) => parts.push((header, Vec::new())),
+                MultipartItem::Data(data) => {
+                    if let Some((_header, text)) = parts.last_mut().filter(|part| part.0.filename.is_none()) {
+                        text.extend_from_slice(&data);
+                    }
+                }
+            }
+        }
+    }
+    let fields = parts.into_iter().map(|(header, text)| {
+        (header.name, header.filename.unwrap_or_else(|| String::from_utf8_lossy(&text).into_owned()))
+    });
+    Some(fields.collect())
 }

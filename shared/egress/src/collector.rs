@@ -1,29 +1,32 @@
 //! Delivers spans to an OTLP collector over HTTP or gRPC, in cleartext or over TLS.
 
-mod grpc;
 pub(crate) mod variables;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Role;
-use base::base64;
+use base::{Role, base64};
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderMap, HeaderValue, Method, Request, Uri};
+use dialect::framing::prefixed::LengthPrefix;
+use http::header::{CONTENT_TYPE, RETRY_AFTER, TE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use mesh::NodeIdentity;
 use percent_encoding::{percent_decode, percent_decode_str};
 use runtime::{Host, StopToken};
 use settings::{CollectorConfig, OtlpProtocol, collector_header};
 use telemetry::metrics::TraceMetrics;
 use telemetry::trace::{ExportError, SpanTransport, Tracer, node_resource};
+use tonic::Code;
 
 use crate::{FetchErrorKind, FetchPool, HttpClient, Origin, UpstreamTls};
 use variables::CollectorTarget;
 
 /// Maximum size of a collector's response, in bytes.
 const MAX_RESPONSE: usize = 64 * 1024;
+const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+/// The flag and the length before a message.
+const PREFIX_BYTES: usize = 5;
 
 /// A setting of the collector cannot be used. The message quotes no header value.
 #[derive(Debug, thiserror::Error)]
@@ -114,7 +117,7 @@ impl Collector {
         *request.headers_mut() = self.headers.clone();
         let call = match self.protocol {
             OtlpProtocol::Http => self.client.request(&self.origin, request),
-            OtlpProtocol::Grpc => self.client.request(&self.origin, grpc::frame(request)).http2(),
+            OtlpProtocol::Grpc => self.client.request(&self.origin, grpc_frame(request)).http2(),
         };
         let response = call.pool(&self.pool).timeout(self.timeout).max_bytes(MAX_RESPONSE).send().await;
         let response = response.map_err(|error| ExportError {
@@ -130,7 +133,7 @@ impl Collector {
         if status.is_success() {
             return match self.protocol {
                 OtlpProtocol::Http => Ok(response.into_body()),
-                OtlpProtocol::Grpc => grpc::message(&response),
+                OtlpProtocol::Grpc => grpc_message(&response),
             };
         }
         let asked = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
@@ -186,4 +189,34 @@ async fn read(host: &Host, setting: &str, file: &Path) -> Result<Bytes, Collecto
 
 fn invalid(setting: &str, problem: &impl ToString) -> CollectorError {
     CollectorError { setting: setting.to_owned(), problem: problem.to_string() }
+}
+
+fn grpc_frame(mut request: Request<Bytes>) -> Request<Bytes> {
+    request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
+    request.map(|message| LengthPrefix::Grpc.frame(&message))
+}
+
+/// The message of a response whose trailers are among its headers. An error leaves out the collector's text, which may
+/// quote a credential.
+fn grpc_message(response: &Response<Bytes>) -> Result<Bytes, ExportError> {
+    let headers = response.headers();
+    let body = response.body();
+    let code = headers.get("grpc-status").map_or(Code::Unknown, |code| Code::from_bytes(code.as_bytes()));
+    // These are the codes that OTLP allows a retry for. A collector that can recover from exhaustion adds details.
+    let is_temporary = match code {
+        Code::Ok => return Ok(body.slice(PREFIX_BYTES.min(body.len())..)),
+        Code::Cancelled
+        | Code::DeadlineExceeded
+        | Code::Aborted
+        | Code::OutOfRange
+        | Code::Unavailable
+        | Code::DataLoss => true,
+        Code::ResourceExhausted => headers.contains_key("grpc-status-details-bin"),
+        _permanent => false,
+    };
+    Err(ExportError {
+        reason: format!("the collector responded with gRPC status {code:?}"),
+        retry_after: is_temporary.then_some(Duration::ZERO),
+    })
 }

@@ -69,7 +69,7 @@ impl Credential {
     /// A message for the operator, without secrets.
     pub async fn identity_token(&self, egress: &crate::Egress) -> Result<Arc<str>, String> {
         let shared = &egress.shared;
-        let proxy = wire::catalog::network::ProxyChoice::Environment;
+        let proxy = wire::catalog::ProxyChoice::Environment;
         let token = Box::pin(token::get(&self.0, &shared.host, shared.options.tls.as_ref(), &proxy)).await;
         token.map_err(|error| error.to_string())
     }

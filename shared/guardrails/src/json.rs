@@ -6,22 +6,24 @@
 //! The nesting is not checked. From the first character outside a string that JSON does not allow there, the rest is
 //! scanned as one text, in which escape sequences are still decoded.
 
-mod escape;
 mod escaped;
-mod scalar;
 mod whole;
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::{fmt, mem};
+
+use json::escape::UNIT_BYTES;
 
 use crate::buffer::{Released, ScanBuffer, batches};
 use crate::findings::Findings;
 use crate::limits::MAX_JSON_NUMBER_BYTES;
 use crate::set::{RuleSet, ScannedText};
 use crate::stream::StreamStatus;
-use escape::EscapeLog;
+
 pub(crate) use escaped::masked::MaskedText;
-use scalar::LongNumber;
+
+const LITERALS: [&str; 3] = ["true", "false", "null"];
 
 /// Scans one JSON text piece by piece, with the result of [`RuleSet::scan_json`].
 ///
@@ -143,7 +145,7 @@ impl JsonStream {
                     self.end_scalar(out);
                 }
             }
-            _ if !scalar::continues(&self.scalar, next) => {
+            _ if !continues_scalar(&self.scalar, next) => {
                 self.stream_scalar(Mode::Invalid);
                 return raw;
             }
@@ -179,7 +181,7 @@ impl JsonStream {
     }
 
     fn read_long_number<'a>(&mut self, raw: &'a str, out: &mut String) -> &'a str {
-        let rest = raw.trim_start_matches(scalar::is_number_char);
+        let rest = raw.trim_start_matches(is_number_char);
         self.buffer.append(raw.strip_suffix(rest).unwrap_or_default());
         if !rest.is_empty() {
             self.release(true, out);
@@ -197,7 +199,7 @@ impl JsonStream {
 
     fn end_scalar(&mut self, out: &mut String) {
         if !self.scalar.is_empty() {
-            scalar::scan(&self.scalar, &mut self.buffer, out);
+            scan_scalar(&self.scalar, &mut self.buffer, out);
             self.scalar.clear();
         }
     }
@@ -228,5 +230,109 @@ impl JsonStream {
 impl fmt::Debug for JsonStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JsonStream").field("findings", self.findings()).finish_non_exhaustive()
+    }
+}
+
+/// The escape sequences in the text that has not been released, in order.
+#[derive(Default)]
+struct EscapeLog(VecDeque<Escape>);
+
+struct Escape {
+    /// The offset of the character in the decoded text.
+    offset: usize,
+    decoded: char,
+    /// The sequence, padded with zeros.
+    source: [u8; 2 * UNIT_BYTES],
+}
+
+impl EscapeLog {
+    fn record(&mut self, offset: usize, decoded: char, sequence: &str) {
+        let mut source = [0; 2 * UNIT_BYTES];
+        source.iter_mut().zip(sequence.bytes()).for_each(|(slot, byte)| *slot = byte);
+        self.0.push_back(Escape { offset, decoded, source });
+    }
+
+    /// Appends `text`, which is at `offset` in the decoded text, to `out` as it was written.
+    fn restore(&mut self, offset: usize, text: &str, out: &mut String) {
+        self.forget_before(offset);
+        let mut copied = 0;
+        for escape in self.0.iter().take_while(|escape| escape.offset < offset + text.len()) {
+            let start = escape.offset - offset;
+            out.push_str(text.get(copied..start).unwrap_or_default());
+            out.extend(escape.source.into_iter().take_while(|byte| *byte != 0).map(char::from));
+            copied = start + escape.decoded.len_utf8();
+        }
+        out.push_str(text.get(copied..).unwrap_or_default());
+    }
+
+    fn forget_before(&mut self, offset: usize) {
+        while self.0.front().is_some_and(|escape| escape.offset < offset) {
+            self.0.pop_front();
+        }
+    }
+}
+
+/// The output so far of a number that is too long to hold back. Its start may have been released, so it cannot become a
+/// string, and is cut off at its first masked value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LongNumber {
+    NeedsDigit,
+    EndsWithDigit,
+    CutOff,
+}
+
+impl LongNumber {
+    fn write(&mut self, released: &Released<'_>, out: &mut String) {
+        *self = match (*self, released) {
+            (Self::CutOff, _) | (Self::EndsWithDigit, Released::Replacement(_)) => Self::CutOff,
+            (Self::NeedsDigit, Released::Replacement(_)) => {
+                out.push('0');
+                Self::CutOff
+            }
+            (Self::NeedsDigit | Self::EndsWithDigit, Released::Text(_, text)) => {
+                out.push_str(text);
+                if text.ends_with(|c: char| c.is_ascii_digit()) {
+                    Self::EndsWithDigit
+                } else {
+                    Self::NeedsDigit
+                }
+            }
+        };
+    }
+}
+
+const fn is_number_char(c: char) -> bool {
+    matches!(c, '0'..='9' | '-' | '+' | '.' | 'e' | 'E')
+}
+
+/// Whether `scalar` and `next` together can begin a number or a literal.
+fn continues_scalar(scalar: &str, next: char) -> bool {
+    if matches!(scalar.chars().next().unwrap_or(next), '0'..='9' | '-') {
+        return is_number_char(next) && !scalar.ends_with(char::is_whitespace);
+    }
+    LITERALS.iter().any(|literal| literal.strip_prefix(scalar).is_some_and(|rest| rest.starts_with(next)))
+}
+
+/// Scans a complete scalar with the whitespace after it, and appends the result to `out`.
+fn scan_scalar(scalar: &str, buffer: &mut ScanBuffer, out: &mut String) {
+    let token = scalar.trim_end();
+    if LITERALS.contains(&token) {
+        return out.push_str(scalar);
+    }
+    let start = out.len();
+    let mut is_masked = false;
+    buffer.append(token);
+    buffer.end_text(|released| {
+        is_masked |= matches!(released, Released::Replacement(_));
+        out.push_str(released.as_str());
+    });
+    if is_masked && let Some(number) = buffer.set().number_placeholder(token) {
+        out.replace_range(start.., &number);
+    } else if is_masked {
+        out.insert(start, '"');
+        out.push('"');
+    }
+    if !buffer.is_blocked() {
+        out.push_str(scalar.strip_prefix(token).unwrap_or_default());
     }
 }

@@ -6,15 +6,16 @@
 mod compact;
 mod convert;
 mod parse;
-mod text;
 
 use std::borrow::Cow;
+use std::str::FromStr;
 
 use serde_json::{Number, Value};
 
 use crate::string::write_string;
+
+pub use crate::{members, object};
 pub use parse::{Members, NotJsonError, parse, parse_members, parse_object, parse_written};
-pub use text::JsonText;
 
 /// A JSON value that may borrow its strings.
 #[derive(Clone, Debug, Default)]
@@ -59,8 +60,6 @@ macro_rules! members {
 macro_rules! object {
     ($($members:tt)*) => { $crate::tree::Json::Object($crate::tree::members!($($members)*)) };
 }
-
-pub use crate::{members, object};
 
 impl<'a> Json<'a> {
     #[inline]
@@ -258,6 +257,42 @@ impl<'a> Object<'a> {
 impl<'a, N: Into<Cow<'a, str>>, V: Into<Json<'a>>> Extend<(N, V)> for Object<'a> {
     fn extend<I: IntoIterator<Item = (N, V)>>(&mut self, members: I) {
         members.into_iter().for_each(|(name, value)| self.insert(name, value.into()));
+    }
+}
+
+/// A JSON value as compact text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JsonText(String);
+
+impl JsonText {
+    /// Returns the text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the value that was written.
+    pub fn to_value(&self) -> Value {
+        parse_written(&self.0).into()
+    }
+}
+
+impl From<Json<'_>> for JsonText {
+    fn from(value: Json<'_>) -> Self {
+        Self(value.to_text())
+    }
+}
+
+impl From<Value> for JsonText {
+    fn from(value: Value) -> Self {
+        Json::from(&value).into()
+    }
+}
+
+impl FromStr for JsonText {
+    type Err = serde_json::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse::<Value>().map(Self::from)
     }
 }
 

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use base::WallMs;
-use base::base64;
+use base::{WallMs, base64};
 use serde_json::Value;
 use wire::catalog::issuer::{Issuer, PublicKey, SignatureAlgorithm};
 

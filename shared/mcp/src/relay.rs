@@ -10,7 +10,6 @@ use base::base64;
 use bytes::Bytes;
 use json::framing::sse::{EventAction, SseSplitter};
 
-use super::MAX_MESSAGE_BYTES;
 use super::error::{McpError, ReplyTo};
 use super::exchange::{Exchange, Final, Outcome, Peers};
 use super::forward::ForwardedMethod;
@@ -21,8 +20,7 @@ use super::resume::StreamPosition;
 use super::signed::IdKind;
 use super::transport::{self, Body, HttpMethod, UpstreamRequest};
 use super::value::{Json, Object};
-use super::version;
-use super::{results, tasks};
+use super::{MAX_MESSAGE_BYTES, results, tasks, version};
 
 /// Maximum number of a server's requests that the gateway answers on one stream.
 const MAX_ANSWERS: usize = 1024;

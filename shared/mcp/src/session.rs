@@ -7,8 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use base::base64;
-use base::{KeyHash, Name, WallMs};
+use base::{KeyHash, Name, WallMs, base64};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use base::KeyHash;
-use base::base64;
+use base::{KeyHash, base64};
 use ring::hmac;
 
 use super::names::ServerName;

@@ -3,12 +3,11 @@
 //! New files are applied atomically or not at all: the key must match the certificate, which must be valid under the CA
 //! file and name the running node. Later handshakes use the new files; existing connections stay open.
 
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use arc_swap::{ArcSwap, Guard};
 use base::{Backoff, WallMs};

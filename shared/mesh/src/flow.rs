@@ -5,20 +5,20 @@
 //! [`BASE_WINDOW`] whatever the others hold, so stalled readers block no other stream.
 
 mod receive;
-mod reorder;
 mod send;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use runtime::{AbortOnDrop, Host, Lock};
 use tokio::sync::Notify;
 
-pub(crate) use receive::{GrantingReader, WindowBudget};
-pub(crate) use send::SendCredit;
+use crate::transport::PROTOCOL;
 use send::SendLimits;
 
-use crate::transport::PROTOCOL;
+pub(crate) use receive::{GrantingReader, WindowBudget};
+pub(crate) use send::SendCredit;
 
 /// The bytes in flight or unread that every stream may have.
 pub(crate) const BASE_WINDOW: u64 = 256 << 10;
@@ -102,5 +102,37 @@ impl Grants {
             stream.write_all(&bytes).await.ok()?;
             self.has_unsent.notified().await;
         }
+    }
+}
+
+/// The chunks behind a gap, by offset. quinn delivers each byte once, so they do not overlap. quinn could order them
+/// itself, but closes the connection when a stream has more than 1,024 gaps, which heavy loss causes in a window of several
+/// megabytes.
+#[derive(Debug, Default)]
+struct ReorderBuffer {
+    offset: u64,
+    early: BTreeMap<u64, Bytes>,
+}
+
+impl ReorderBuffer {
+    /// The number of bytes that have been returned.
+    const fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Returns `chunk` if it is the next one, and keeps it otherwise.
+    fn push(&mut self, offset: u64, chunk: Bytes) -> Option<Bytes> {
+        if offset != self.offset {
+            self.early.insert(offset, chunk);
+            return None;
+        }
+        self.offset += chunk.len() as u64;
+        Some(chunk)
+    }
+
+    /// Returns the next chunk, if it arrived early.
+    fn pop(&mut self) -> Option<Bytes> {
+        let chunk = self.early.remove(&self.offset)?;
+        self.push(self.offset, chunk)
     }
 }

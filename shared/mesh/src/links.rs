@@ -9,8 +9,6 @@
 //! flooded. Cancelling one caller does not cancel a shared dial. Callers wait only briefly for a node that has just
 //! failed, while the dial continues in the background.
 
-mod spares;
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,6 +39,11 @@ const WARN_AFTER_FAILURES: u32 = 2;
 
 /// How long [`PeerLinks::close_if_gone`] waits for an answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Calls at which a connection is full. The rest of its 2,048 streams is for other traffic, and for ended streams, which
+/// QUIC replaces in batches.
+const MAX_CALLS: usize = 1_536;
+/// Maximum further connections to one node. Beyond them, calls wait for a stream of the first.
+const MAX_SPARES: usize = 63;
 
 /// A pool of connections to other nodes, for one purpose. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -330,6 +333,45 @@ impl PeerLinks {
         }
         dialled
     }
+
+    /// A connection to the peer of `first` with room for another call: `first` itself, unless it is full. Cancel safe.
+    pub async fn with_room(&self, first: MeshConnection) -> MeshConnection {
+        if has_room(&first) {
+            return first;
+        }
+        let spare = Box::pin(self.spare(&first)).await;
+        spare.unwrap_or(first)
+    }
+
+    /// The calls in progress on the connections to `node`.
+    pub fn calls(&self, node: &Name) -> usize {
+        let Some(link) = self.shared.links.lock().get(node).cloned() else { return 0 };
+        let first = link.open();
+        let spares = link.open_spares();
+        first.iter().chain(&spares).map(|connection| connection.liveness().calls()).sum()
+    }
+
+    async fn spare(&self, first: &MeshConnection) -> Option<MeshConnection> {
+        let link = self.shared.links.lock().get(&first.peer().node).cloned()?;
+        // The oldest is filled first, so that the newest becomes unused when the load falls.
+        let free = || link.open_spares().into_iter().find(|spare| has_room(spare) && spare.is_usable());
+        if let Some(spare) = free() {
+            return Some(spare);
+        }
+        let _turn = link.spare_dial.lock().await;
+        let found = free();
+        if found.is_some() || has_room(first) || link.open_spares().len() >= MAX_SPARES {
+            return found;
+        }
+        let endpoint = &self.shared.endpoint;
+        let expected = ExpectedPeer::node(&link.to);
+        let spare = endpoint.connect(first.remote(), &expected, self.shared.purpose).await.ok()?;
+        link.add_spare(spare.clone());
+        if endpoint.shares_with(link.to.role) {
+            endpoint.share(&spare).await;
+        }
+        Some(spare)
+    }
 }
 
 impl DialBackoff {
@@ -371,6 +413,28 @@ impl PeerLink {
     fn live(&self) -> Option<MeshConnection> {
         self.open().filter(|connection| !connection.liveness().is_stale())
     }
+
+    /// Makes `connection` the first one. A stale one that it replaces keeps its calls.
+    fn set_live(&self, connection: &MeshConnection) {
+        let replaced = self.live.lock().replace(connection.clone());
+        if let Some(stale) = replaced.filter(|replaced| replaced.liveness().is_stale()) {
+            self.add_spare(stale);
+        }
+        connection.liveness().set_spare(false);
+    }
+
+    fn add_spare(&self, connection: MeshConnection) {
+        connection.liveness().set_spare(true);
+        let mut spares = self.spares.lock();
+        spares.retain(MeshConnection::is_open);
+        spares.push(connection);
+    }
+
+    fn open_spares(&self) -> Vec<MeshConnection> {
+        let mut spares = self.spares.lock();
+        spares.retain(MeshConnection::is_open);
+        spares.clone()
+    }
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4.
@@ -388,6 +452,10 @@ async fn dialled(mut dial: PendingDial) -> Result<MeshConnection, MeshError> {
 fn backoff(failures: u32, random: u64, max: Duration) -> Duration {
     let half = Backoff { first: INITIAL_BACKOFF, cap: max }.full_delay(failures.saturating_sub(1)) / 2;
     half + half.mul_f64(f64::from(u32::try_from(random >> 32).unwrap_or(0)) / f64::from(u32::MAX))
+}
+
+fn has_room(connection: &MeshConnection) -> bool {
+    connection.liveness().calls() < MAX_CALLS
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! The file system interface for logs, journals and snapshots. Data is durable only after a sync, and a file name only
 //! after its directory is synced too.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use base::disk::DiskSpace;
 use bytes::Bytes;

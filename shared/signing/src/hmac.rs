@@ -1,7 +1,6 @@
 //! Request signatures for private APIs: HMAC-SHA256 (RFC 2104) over an operator-defined template.
 
-use base::base64;
-use base::template;
+use base::{base64, template};
 use data_encoding::HEXLOWER;
 use wire::catalog::{Hmac, SignatureEncoding};
 

@@ -1,7 +1,6 @@
 //! JSON Web Tokens in compact form (RFC 7519, RFC 7515 §7.1).
 
-use base::WallMs;
-use base::base64;
+use base::{WallMs, base64};
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;

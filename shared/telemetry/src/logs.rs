@@ -3,9 +3,8 @@
 mod queue;
 
 use tracing::subscriber::{SetGlobalDefaultError, set_global_default};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, fmt};
 
 use queue::LogQueue;
 

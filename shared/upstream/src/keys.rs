@@ -21,16 +21,17 @@ use std::time::Duration;
 use base::{Backoff, ModelName, Mono, Name, TenantName};
 
 use crate::{HealthSignal, ProviderQuota, UpstreamLimits};
+use key::{CallEnd, KeyReadiness, PooledKey};
 
 mod denials;
 mod key;
 mod models;
-mod pause;
-mod state;
+/// Another node's report must extend a running pause by more than this. A smaller difference is the report's transit
+/// time.
+const MIN_EXTENSION: Duration = Duration::from_secs(1);
+
 #[cfg(test)]
 mod tests;
-
-use key::{CallEnd, KeyReadiness, PooledKey};
 
 /// Suspension of a rejected key. It is longer than for a failed model server: a key seldom recovers by itself, and each
 /// probe costs a call one round trip.
@@ -372,5 +373,114 @@ impl KeyModelStatus {
             || self.exhausted.is_some()
             || self.requests.is_some()
             || self.tokens.is_some()
+    }
+}
+
+/// A pause, with the backoff for rate limit responses that have no `Retry-After`.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pause {
+    until: Mono,
+    /// Consecutive responses without `Retry-After`.
+    rounds: u32,
+    /// Calls up to this serial number started before the latest such response, and are ignored.
+    after: u64,
+}
+
+impl Pause {
+    /// Records a rate limit response that asked to `wait`.
+    fn record_limit(&mut self, wait: Option<Duration>, end: CallEnd<'_>) {
+        let wait = match wait {
+            Some(_) if base::mutant!(PaceIgnored) => return,
+            Some(wait) => wait.min(MAX_RETRY_AFTER),
+            None if end.ticket.serial <= self.after => return,
+            None => {
+                let wait = RATE_LIMIT_BACKOFF.delay(self.rounds, end.random);
+                (self.rounds, self.after) = (self.rounds.saturating_add(1), end.last_serial);
+                wait
+            }
+        };
+        self.until = self.until.max(end.now + wait);
+    }
+
+    /// Records that call `serial` succeeded.
+    const fn record_success(&mut self, serial: u64) {
+        if serial > self.after {
+            self.rounds = 0;
+        }
+    }
+
+    /// Adopts another node's pause. Returns whether it was news.
+    fn adopt(&mut self, wait: Duration, now: Mono) -> bool {
+        let until = now + wait.min(MAX_RETRY_AFTER);
+        let is_news = until > if self.until > now { self.until + MIN_EXTENSION } else { now };
+        if is_news {
+            self.until = until;
+        }
+        is_news
+    }
+}
+
+/// Whether a key's credential is usable, suspended or being probed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CredentialState {
+    /// The provider accepts the credential, as far as is known.
+    Accepted,
+    /// The provider rejected the credential.
+    Suspended { until: Mono, round: u32 },
+    /// One call is probing. Another may start after `stale`.
+    Probing { serial: u64, stale: Mono, round: u32 },
+}
+
+impl CredentialState {
+    /// The time until which no call may use the credential.
+    const fn suspended(self) -> Option<Mono> {
+        match self {
+            Self::Accepted => None,
+            Self::Suspended { until, .. } | Self::Probing { stale: until, .. } => Some(until),
+        }
+    }
+
+    /// A suspension that follows `round` earlier ones.
+    fn suspension(round: u32, now: Mono, random: u64) -> Self {
+        Self::Suspended { until: now + SUSPENSION_BACKOFF.delay(round, random), round }
+    }
+
+    /// Transition when call `serial` starts.
+    fn on_call_start(self, serial: u64, now: Mono, random: u64) -> Self {
+        match self {
+            Self::Accepted => Self::Accepted,
+            Self::Suspended { round, .. } | Self::Probing { round, .. } => {
+                Self::Probing { serial, stale: now + SUSPENSION_BACKOFF.delay(round, random), round }
+            }
+        }
+    }
+
+    /// Transition when the response to call `serial` starts.
+    fn on_response(self, serial: u64) -> Self {
+        self.on_call_end(serial, HealthSignal::Good, Mono::ZERO, 0)
+    }
+
+    /// Transition when call `serial` ends. Calls that started before a suspension cannot lift it.
+    fn on_call_end(self, serial: u64, health: HealthSignal, now: Mono, random: u64) -> Self {
+        let suspended = |round| Self::suspension(round, now, random);
+        match (self, health) {
+            (Self::Accepted, HealthSignal::AuthRejected) => suspended(0),
+            (Self::Probing { serial: probe, round, .. }, health) if probe == serial => match health {
+                // A rate limit response proves that the credential is valid.
+                HealthSignal::Good | HealthSignal::RateLimited(_) | HealthSignal::AccountLimited(_) => {
+                    Self::Accepted
+                }
+                HealthSignal::AuthRejected => suspended(round.saturating_add(1)),
+                HealthSignal::Unknown
+                | HealthSignal::Failed
+                | HealthSignal::TimedOut
+                | HealthSignal::Broken
+                | HealthSignal::ModelForbidden
+                | HealthSignal::ModelMissing
+                | HealthSignal::Busy
+                | HealthSignal::Overloaded(_) => Self::Suspended { until: now, round },
+            },
+            (unchanged @ (Self::Accepted | Self::Suspended { .. } | Self::Probing { .. }), _) => unchanged,
+        }
     }
 }

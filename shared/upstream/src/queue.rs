@@ -13,7 +13,6 @@
 //! resource, and serving one resource does not affect the order for another. The queue reads no clock, wakes no task
 //! and treats resources as opaque.
 
-mod excess;
 mod shedding;
 
 use std::collections::{BTreeMap, VecDeque, vec_deque};
@@ -29,6 +28,13 @@ const STRIDE: u64 = 1 << 32;
 
 /// The minimum retry delay suggested when the queue is full.
 const MIN_RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A limit outlives an empty queue for this long, because refusing the backlog holds up new arrivals.
+const LIMIT_MEMORY: Duration = Duration::from_secs(5);
+/// A refusal behind a shorter delay is part of a burst, and does not renew the limit.
+const MIN_DELAY: Duration = Duration::from_millis(125);
+/// Older calls are dropped from a limited queue, whose service has then become slower.
+const MAX_DELAY: Duration = Duration::from_secs(2);
+const MIN_DEPTH: usize = 16;
 
 /// The size limits and batch aging time of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +95,7 @@ pub struct WeightedFairQueue<T> {
     limits: QueueLimits,
     flows: BTreeMap<TenantName, TenantFlow<T>>,
     resources: BTreeMap<ResourceId, ResourceState>,
-    depth_limits: BTreeMap<(TenantName, Priority), excess::DepthLimit>,
+    depth_limits: BTreeMap<(TenantName, Priority), DepthLimit>,
     last_id: u64,
     depths: [usize; 2],
     waited: Duration,
@@ -355,6 +361,32 @@ impl<T> WeightedFairQueue<T> {
         }
         self.flows.retain(|_tenant, flow| flow.len() > 0 || !flow.tags.is_empty());
     }
+
+    /// Decides before [`Self::shed`] whether to refuse a call at once. If so, also removes and returns its tenant's oldest
+    /// calls beyond the limit. Only for a queue with one resource.
+    pub fn refuse_excess(&mut self, arrival: &QueueRequest, now: Mono) -> Option<Vec<T>> {
+        let TenantFlow { queues, detectors, .. } = self.flows.get_mut(&arrival.tenant)?;
+        let queue = queues.get(arrival.priority as usize)?;
+        let key = (arrival.tenant.clone(), arrival.priority);
+        let detector = (arrival.resource, arrival.priority);
+        if self.depth_limits.get(&key).is_none_or(|limit| limit.until <= now) {
+            let rate = detectors.get(&detector)?.rate_if_behind(queue.len(), arrival.until.since(now))?;
+            let limit = DepthLimit { depth: (rate / 2).max(MIN_DEPTH), until: now + LIMIT_MEMORY };
+            self.depth_limits.retain(|_key, limit| limit.until > now);
+            self.depth_limits.insert(key.clone(), limit);
+        }
+        let limit = self.depth_limits.get_mut(&key)?;
+        let excess = queue.len().checked_sub(limit.depth)?;
+        if now.since(queue.front()?.since) >= MIN_DELAY {
+            limit.until = now + LIMIT_MEMORY;
+        }
+        // A limited queue is short enough to keep its order.
+        detectors.remove(&detector);
+        let late = queue.partition_point(|entry| now.since(entry.since) >= MAX_DELAY);
+        let oldest: Vec<_> =
+            queue.iter().take(excess.max(late)).map(|entry| (key.0.clone(), key.1, entry.id)).collect();
+        Some(oldest.iter().filter_map(|entry| self.evict(entry)).collect())
+    }
 }
 
 fn decrement_waiting(resources: &mut BTreeMap<ResourceId, ResourceState>, resource: ResourceId) {
@@ -445,6 +477,13 @@ impl<T> TenantFlow<T> {
         };
         [(Priority::Interactive, interactive.range(..first)), (Priority::Batch, batch.range(from..until))]
     }
+}
+
+/// The calls that a tenant may queue at one priority: those that it was served in half a second.
+#[derive(Clone, Copy, Debug)]
+struct DepthLimit {
+    depth: usize,
+    until: Mono,
 }
 
 #[cfg(test)]

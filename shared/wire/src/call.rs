@@ -85,7 +85,7 @@ pub struct CallHead {
     pub batch: Option<crate::catalog::policy::inference::BatchTerms>,
     /// The `timeouts` that the client lowered.
     #[serde(with = "Since::<2>")]
-    pub shortened: crate::catalog::policy::overrides::ShortenedTimeouts,
+    pub shortened: crate::catalog::policy::ShortenedTimeouts,
     /// Empty if the call has only one possible target. Read it with [`CallHead::prompt_chain`].
     #[serde(with = "Since::<3>")]
     pub prompt: crate::prompt::PromptChain,

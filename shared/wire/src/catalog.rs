@@ -11,44 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::idempotency::IdempotencyFallback;
 
-pub mod apis;
-mod auth;
-mod budget;
-mod credit;
-mod dialect;
-mod diff;
-pub mod dns;
-pub mod engine;
-pub mod errors;
-pub mod guardrail;
-pub mod integration;
-pub mod issuer;
-mod key_lifecycle;
-pub mod mapping;
-pub mod names;
-pub mod network;
-mod object;
-mod operation;
-mod overrides;
-mod owner;
-mod personal;
-pub mod policy;
-mod pricing;
-mod profile;
-mod prompt;
-mod region;
-pub mod response;
-mod roles;
-pub mod rollout;
-pub mod schema;
-mod scoring;
-mod serving;
-mod steering;
-pub mod storage;
-mod thresholds;
-pub mod traits;
-mod transport;
-
 pub use auth::{Auth, ClientAuth, CloudIdentity, Hmac, Jwt, JwtAlgorithm, Oauth2, SignatureEncoding, Sigv4};
 pub use budget::{Budget, BudgetMode, BudgetScope, MIN_CREDIT_LIFETIME, Window};
 pub use credit::{CreditPolicy, MAX_STANDING_MS, WhenShort};
@@ -77,6 +39,42 @@ pub use serving::{
 pub use steering::{Residency, TenantSteering, UNKNOWN_COUNTRY};
 pub use thresholds::{CallFeature, Threshold, ThresholdAction};
 pub use transport::Transport;
+
+pub mod apis;
+mod auth;
+mod budget;
+mod credit;
+mod dialect;
+mod diff;
+pub mod engine;
+pub mod errors;
+pub mod guardrail;
+pub mod integration;
+pub mod issuer;
+mod key_lifecycle;
+pub mod mapping;
+pub mod names;
+mod object;
+mod operation;
+mod overrides;
+mod owner;
+mod personal;
+pub mod policy;
+mod pricing;
+mod profile;
+mod prompt;
+mod region;
+pub mod response;
+mod roles;
+pub mod rollout;
+pub mod schema;
+mod scoring;
+mod serving;
+mod steering;
+pub mod storage;
+mod thresholds;
+pub mod traits;
+mod transport;
 
 /// Rate and concurrency limits at one level; `None` is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -193,7 +191,7 @@ pub struct Provider {
     pub profile: Arc<UpstreamProfile>,
     /// How it is reached.
     #[serde(default, with = "base::Since::<2>")]
-    pub network: network::ProviderNetwork,
+    pub network: ProviderNetwork,
     /// Routing settings of all its models.
     #[serde(default, with = "base::Since::<2>")]
     pub policy: Arc<policy::ProviderPolicy>,
@@ -419,7 +417,7 @@ pub struct Catalog {
     #[serde(default, with = "base::Since::<2>")]
     pub prompts: SharedMap<Name, Prompt>,
     #[serde(default, with = "base::Since::<4>")]
-    pub dns_zones: SharedMap<Name, dns::ManagedZone>,
+    pub dns_zones: SharedMap<Name, ManagedZone>,
     /// Empty at edges.
     #[serde(default, with = "base::Since::<4>")]
     pub integrations: SharedMap<Name, Arc<integration::Integration>>,
@@ -433,5 +431,54 @@ impl Catalog {
             Change::Remove(id) => self.remove(&id),
             Change::SetOwner((id, owner)) => self.set_owner(id, owner),
         }
+    }
+}
+
+/// How a provider is reached. It contains no secrets, because every edge holds it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderNetwork {
+    /// Applies to its API and its token endpoint.
+    pub proxy: ProxyChoice,
+}
+
+/// Which forward proxy a connection goes through.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProxyChoice {
+    /// The one that the calling node's environment selects, if any.
+    #[default]
+    Environment,
+    /// No proxy.
+    Direct,
+    /// The proxy at this URL, which has no user name or password.
+    Url(String),
+}
+
+/// A domain that is delegated to the edges.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManagedZone {
+    /// Also the name of the zone's certificate.
+    pub name: Name,
+    /// In lower case and without a final dot.
+    pub domain: String,
+    pub dns_port: u16,
+    pub https_port: u16,
+    /// TTL in seconds of answers that contain edges.
+    pub ttl_s: u32,
+    /// The URL of a GeoIP database.
+    pub geo_database: Option<String>,
+}
+
+impl ManagedZone {
+    /// The name of a mesh's only zone.
+    pub const NAME: &'static str = "dns";
+
+    /// The name that resolves to the nearest edge. Each region has a name below it.
+    pub fn api_name(&self) -> String {
+        format!("api.{}", self.domain)
+    }
+
+    /// The names that central orders a certificate for, if it has ACME settings.
+    pub fn certificate_domains(&self) -> Vec<String> {
+        vec![self.api_name(), format!("*.{}", self.api_name())]
     }
 }

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stateright::{Model, Property};
 
-use super::EDGES;
 use super::central::{EdgeIncarnation, ModelLedger};
 use super::edge::{ModelAccount, ModelEdge};
-use super::recovery;
 use super::transfers::{PendingTransfer, TransferStep};
+use super::{EDGES, recovery};
 
 /// A protocol rule that is deliberately violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

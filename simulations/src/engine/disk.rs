@@ -8,10 +8,9 @@ mod names;
 mod process;
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
 
 use runtime::Lock;
 use simulation_hooks::Random;

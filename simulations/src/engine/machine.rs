@@ -2,13 +2,12 @@
 //! advances before its tasks are aborted, so nothing that it does during teardown affects the world.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
+use std::{fmt, io};
 
 use base::{Mono, WallMs};
 use runtime::{

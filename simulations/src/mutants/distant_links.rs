@@ -9,9 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::base64;
 use base::mutant::Mutant;
-use base::{Role, TenantId};
+use base::{Role, TenantId, base64};
 use bytes::Bytes;
 use delta::{BodyEncoder, ChunkScope};
 use http::Request;

@@ -9,8 +9,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use runtime::{BoxFuture, ByteStream, Host, HostClock, HostNetwork, StreamListener, TaskSpawner};
 use simulation_chaos::{ActorThread, ChaosError, Namespace};

@@ -20,8 +20,7 @@ use crate::console::sign_in::limit_sign_ins;
 use crate::http::error::AdminError;
 use crate::http::extract::PathParams;
 use crate::http::routes::RouteTable;
-use crate::keys::secret::GeneratedSecret;
-use crate::keys::{change_keys, issue_secret};
+use crate::keys::{GeneratedSecret, change_keys, issue_secret};
 use crate::{ActorExtension, AdminState, ApiResult, Json, SharedState, budgets, keys};
 
 pub(super) fn routes(table: &mut RouteTable) {

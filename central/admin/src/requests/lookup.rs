@@ -16,7 +16,7 @@ use wire::control::NodeAddr;
 use wire::exchange;
 use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
-use super::{summary, tenant_scope};
+use super::{summary_sentence, tenant_scope};
 use crate::auth::tenant_filter;
 use crate::http::error::AdminError;
 use crate::http::extract::PathParams;
@@ -65,7 +65,7 @@ pub(super) async fn show(
     let receipt_row =
         |(edge, receipt): (Name, Receipt)| usage::visible(&reach, api::ReceiptRow::new(edge, receipt));
     Ok(Json(api::RequestResponse {
-        summary: summary::sentence(&row, timeline.as_ref()),
+        summary: summary_sentence(&row, timeline.as_ref()),
         source,
         notice,
         request: row,

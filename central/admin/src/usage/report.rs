@@ -15,7 +15,9 @@ use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, HeaderName};
 use usage_store::{CORRECTION_KIND, Dimension, HOUR_MS, MAX_GROUPS, TimeRange, UsageQuery};
 use wire::catalog::Catalog;
 
-use super::{UsageParams, calendar, corrections, describe_filters, filters, lifetime, non_empty, page_limit};
+use super::{
+    UsageParams, calendar, corrections, describe_filters, filters, lifetime_totals, non_empty, page_limit,
+};
 use crate::http::error::AdminError;
 use crate::http::extract::QueryParams;
 use crate::http::routes::RouteTable;
@@ -77,9 +79,7 @@ async fn usage(
 ) -> Result<Response, AdminError> {
     let reach = by.grants.reach(Permission::ReadUsage);
     if pairs.is_empty() {
-        return Ok(
-            Json(api::UsageResponse::Lifetime(lifetime::totals(&admin, &reach).await?)).into_response()
-        );
+        return Ok(Json(api::UsageResponse::Lifetime(lifetime_totals(&admin, &reach).await?)).into_response());
     }
     let is_csv = take_format(&mut pairs)?;
     respond(&admin, parse(&admin, &pairs)?, &reach, is_csv).await

@@ -6,7 +6,7 @@ use std::ops::RangeBounds;
 use base::{NodeId, Revision};
 use openraft::EntryPayload;
 
-use super::records::LogChange;
+use super::LogChange;
 use crate::types::{LogEntry, LogId, Vote};
 
 /// Bytes of entries to cache. Entries that are not yet durable and applied stay in any case, so that only a follower

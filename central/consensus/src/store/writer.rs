@@ -11,9 +11,8 @@ use runtime::{Host, Lock};
 use tokio::sync::{mpsc, oneshot, watch};
 use wal::{Wal, WalError};
 
-use super::StorageState;
 use super::memory::InMemoryLog;
-use super::records::LogChange;
+use super::{LogChange, StorageState};
 use crate::disk_reserve::DiskReserve;
 use crate::types::{LogId, Types};
 

@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use base::{AddressRange, ModelName, wildcard};
 use wire::catalog::policy::audience::Audience;
 use wire::catalog::policy::lifecycle::ModelStatus;
-use wire::catalog::policy::overrides::Override;
 use wire::catalog::policy::rule::{RouteRules, Rule};
-use wire::catalog::policy::substitutes::ScenarioModels;
-use wire::catalog::policy::{CallerPolicy, RoutePolicy};
+use wire::catalog::policy::{CallerPolicy, Override, RoutePolicy, ScenarioModels};
 use wire::catalog::{App, Catalog, CatalogObject, Change, Key, Model, ObjectId, Residency, Route, Tenant};
 
 use super::attributes::RuleAttributes;

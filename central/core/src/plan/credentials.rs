@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use wire::catalog::network::ProxyChoice;
-use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider, Transport};
+use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider, ProxyChoice, Transport};
 
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;

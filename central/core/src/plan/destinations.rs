@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use base::ModelName;
 use rules::{RuleSet, effective_rules, rated_models, wrapped_model};
-use wire::catalog::policy::provider_tools::ProviderTool;
+use wire::catalog::policy::ProviderTool;
 use wire::catalog::policy::rule::{Rule, RuleException};
 use wire::catalog::{Catalog, CatalogObject, Model, ObjectId, Operation, Route, RouteTarget, Tenant};
 

@@ -1,7 +1,7 @@
 //! Warnings about names that a change leaves without a live model, and about wildcard models without a price.
 
 use base::ModelName;
-use wire::catalog::policy::substitutes::SubstituteWhen;
+use wire::catalog::policy::SubstituteWhen;
 use wire::catalog::{Catalog, CatalogObject, Model, ModelGroup, Route, Tenant};
 
 /// Maximum names that one model's step lists.

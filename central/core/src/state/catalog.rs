@@ -11,18 +11,16 @@ use wire::catalog::{Catalog, Change, Replica, SecretIssue, Tenant, TenantSteerin
 use wire::registration::RegistrationRefusal;
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
-use crate::access;
 use crate::cache_purge::CachePurge;
 use crate::catalog::{IndexedCatalog, budget_edits, missing_credentials};
 use crate::collect::CollectOrdered as _;
 use crate::history::CREDENTIALS_NOTE;
 use crate::plan::credentials::CredentialBindings;
 use crate::registration::RegistrationCommand;
-use crate::rollouts;
 use crate::tool_approvals::ApprovalChange;
 use crate::{
     CatalogChange, CommandRejection, CommandReply, CredentialId, CredentialRefresh, EpochRecord,
-    SealedSecret, StateEffect,
+    SealedSecret, StateEffect, access, rollouts,
 };
 
 /// The next configuration, with budget IDs assigned.

@@ -2,7 +2,7 @@
 
 use settings::scalar::between;
 use settings::shape::Shape::OneOf;
-use wire::catalog::policy::cache::{CacheScope, RouteCache};
+use wire::catalog::policy::{CacheScope, RouteCache};
 
 use super::values::variant;
 

@@ -7,9 +7,8 @@ use settings::scalar::NAME;
 use settings::shape::Shape::{Defined, List, MapOf, Raw};
 use settings::shape::{Shape, TEXT};
 use settings::{FieldReader, SettingValue, ValueKind, text};
-use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::mcp::McpAccess;
-use wire::catalog::policy::overrides::Override;
+use wire::catalog::policy::{CallerPolicy, Override};
 
 use super::values::token;
 use super::{access, guardrails, mcp};

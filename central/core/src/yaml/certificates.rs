@@ -7,7 +7,7 @@ use settings::scalar::Scalar;
 use settings::shape::Shape::Type;
 use settings::shape::TEXT;
 use settings::{SettingValue, text};
-use wire::catalog::policy::certificates::CertificateTrust;
+use wire::catalog::policy::CertificateTrust;
 
 const MAX_AUTHORITIES: usize = 8;
 const MAX_PEM_BYTES: usize = 32 * 1024;

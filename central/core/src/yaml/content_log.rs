@@ -4,7 +4,7 @@ use settings::scalar::{NAME, REGION_NAME, between};
 use settings::shape::Shape::Required;
 use settings::shape::{INTEGER, TEXTS};
 use settings::{SettingValue, whole};
-use wire::catalog::policy::content_log::ContentLog;
+use wire::catalog::policy::ContentLog;
 
 use super::guardrails;
 use super::values::distinct_list;

@@ -1,7 +1,7 @@
 //! Parsing and export of a model's `continuation`.
 
 use settings::scalar::{between, either};
-use wire::catalog::policy::prefill::{PrefillStyle, StreamContinuation};
+use wire::catalog::policy::{PrefillStyle, StreamContinuation};
 
 section! {
     pub(super) fn read(fields) -> StreamContinuation;

@@ -3,7 +3,7 @@
 use base::Name;
 use settings::shape::TEXT;
 use settings::{SettingValue, text, word};
-use wire::catalog::dns::ManagedZone;
+use wire::catalog::ManagedZone;
 
 use super::integrations;
 use crate::catalog::url;

@@ -8,9 +8,8 @@ use settings::scalar::{Scalar, whole_from_to};
 use settings::shape::Shape::{AnyOf, Defined, List, Object, Required};
 use settings::shape::{Field, INTEGER, Shape, TEXT};
 use settings::{FieldReader, positive, whole, word};
-use wire::catalog::policy::GroupPolicy;
 use wire::catalog::policy::audience::Audience;
-use wire::catalog::policy::strategy::Strategy;
+use wire::catalog::policy::{GroupPolicy, Strategy};
 use wire::catalog::{
     CatalogObject, GroupScoring, Learning, ModelGroup, ModelRating, ScoreTerm, ScoreWeights,
 };

@@ -8,8 +8,7 @@ use settings::scalar::{FLAG, MODEL_NAME, NAME};
 use settings::shape::Shape::Type;
 use settings::shape::{BOOLEAN, TEXT, TEXTS};
 use settings::{FieldReader, flag, word};
-use wire::catalog::policy::CallerPolicy;
-use wire::catalog::policy::certificates::certificate_key;
+use wire::catalog::policy::{CallerPolicy, certificate_key};
 use wire::catalog::{Key, KeyLifecycle, Limits, ObjectId, Person};
 
 use super::defaults::DEFAULT_OWNER;

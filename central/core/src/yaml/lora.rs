@@ -3,7 +3,7 @@
 use settings::SettingValue;
 use settings::scalar::MODEL_NAME;
 use settings::shape::TEXT;
-use wire::catalog::policy::lora::LoraAdapter;
+use wire::catalog::policy::LoraAdapter;
 
 const MAX_PATH_BYTES: usize = 1_024;
 

@@ -7,19 +7,17 @@ use settings::scalar::{MODEL_NAME, NAME, POSITIVE, Scalar, TOKEN_COUNT, one_of};
 use settings::shape::Shape::{AnyOf, Defined, List, MapOf, Raw};
 use settings::shape::{ANY, TEXT};
 use settings::{SettingValue, text};
-use wire::catalog::policy::ModelPolicy;
 use wire::catalog::policy::audience::Audience;
 use wire::catalog::policy::inference::InferencePolicy;
 use wire::catalog::policy::lifecycle::Lifecycle;
-use wire::catalog::policy::lora::LoraAdapter;
 use wire::catalog::policy::mcp::McpServer;
 use wire::catalog::policy::passthrough::PassthroughRoute;
-use wire::catalog::policy::prefill::StreamContinuation;
 use wire::catalog::policy::registration::RegistrationPolicy;
 use wire::catalog::policy::registry::RegistryEntry;
 use wire::catalog::policy::replica::QueueSettings;
-use wire::catalog::policy::shadow::ShadowTraffic;
-use wire::catalog::policy::verification::VerificationPolicy;
+use wire::catalog::policy::{
+    LoraAdapter, ModelPolicy, ShadowTraffic, StreamContinuation, VerificationPolicy,
+};
 use wire::catalog::schema::ModelSchema;
 use wire::catalog::{
     AudioBounds, Dialect, Limits, Model, Operation, Replica, RequestOverrides, ServingPolicy, UpstreamProfile,

@@ -4,7 +4,7 @@ use serde_json::Value;
 use settings::scalar::Scalar;
 use settings::shape::TEXT;
 use settings::{SecretValue, SettingValue, secret, text};
-use wire::catalog::network::{ProviderNetwork, ProxyChoice};
+use wire::catalog::{ProviderNetwork, ProxyChoice};
 
 use crate::catalog::url::{self, UrlError};
 

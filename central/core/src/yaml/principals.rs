@@ -7,11 +7,9 @@ use settings::scalar::{FLAG, MODEL_NAME, NAME, Scalar, TENANT_NAME, U32, U64, ei
 use settings::shape::Shape::{List, OneOf};
 use settings::shape::TEXT;
 use settings::{SettingValue, text, word};
-use wire::catalog::policy::certificates::CertificateTrust;
-use wire::catalog::policy::content_log::ContentLog;
-use wire::catalog::policy::provider_tools::ProviderTool;
-use wire::catalog::policy::substitutes::ScenarioModels;
-use wire::catalog::policy::{CallerPolicy, TenantPolicy};
+use wire::catalog::policy::{
+    CallerPolicy, CertificateTrust, ContentLog, ProviderTool, ScenarioModels, TenantPolicy,
+};
 use wire::catalog::storage::TenantStorage;
 use wire::catalog::{App, Catalog, Limits, PersonalKeys, Tenant, TenantSteering};
 use wire::idempotency::IdempotencyFallback;

@@ -6,11 +6,12 @@ use settings::scalar::{FLAG, NAME, POSITIVE, REGION_NAME, U32, U64};
 use settings::shape::Shape::List;
 use settings::shape::{INTEGER, TEXT};
 use settings::{FieldReader, positive, text};
-use wire::catalog::network::ProviderNetwork;
 use wire::catalog::policy::ProviderPolicy;
 use wire::catalog::policy::provider::StatusFeed;
 use wire::catalog::policy::replica::ExtraKeyLimits;
-use wire::catalog::{Auth, DEFAULT_KEY, Dialect, Provider, ProviderKey, RequestOverrides, UpstreamProfile};
+use wire::catalog::{
+    Auth, DEFAULT_KEY, Dialect, Provider, ProviderKey, ProviderNetwork, RequestOverrides, UpstreamProfile,
+};
 
 use super::secrets::{FieldSecret, SecretReader};
 use super::{

@@ -6,12 +6,9 @@ use settings::scalar::{MODEL_NAME, NAME, POSITIVE};
 use settings::shape::Shape::{AnyOf, List, Object, OneOf, Required};
 use settings::shape::{INTEGER, Shape, TEXT, TEXTS};
 use settings::{FieldReader, ValueKind, whole, word};
-use wire::catalog::policy::RoutePolicy;
 use wire::catalog::policy::audience::Audience;
-use wire::catalog::policy::cache::RouteCache;
 use wire::catalog::policy::rule::RouteRules;
-use wire::catalog::policy::shadow::ShadowTraffic;
-use wire::catalog::policy::strategy::Selection;
+use wire::catalog::policy::{RouteCache, RoutePolicy, Selection, ShadowTraffic};
 use wire::catalog::{Route, RouteTarget};
 
 use super::{access, cache, guardrails, prompts, rules, shadow, strategies};

@@ -2,7 +2,6 @@
 //! at hand. The state machine only stores them, so it does not depend on what a release can compile.
 
 mod examples;
-mod position;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +12,9 @@ use serde_json::{Value as Json, json};
 use settings::scalar::{Scalar, either};
 use settings::shape::Shape::{AnyOf, Defined, List, Object, OneOf, Raw, Recursive, Required};
 use settings::shape::{ANY_MAP, DECIMAL, Field, INTEGER, Shape, TEXT};
-use settings::{FieldReader, SettingNode, SettingValue, ValueKind, decimal, dollars, text, whole, word};
+use settings::{
+    FieldReader, SettingNode, SettingValue, SourcePosition, ValueKind, decimal, dollars, text, whole, word,
+};
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::policy::rule::{RouteRules, Rule, RuleException};
 use wire::catalog::{RouteStrategy, RouteTarget};
@@ -26,6 +27,8 @@ use crate::collect::CollectOrdered as _;
 const NO_RULE: &str = "none";
 
 const MAX_MESSAGE_BYTES: usize = 500;
+/// Characters that quoting may put between two of the string's own, as in `\"` or `''`.
+const MAX_SKIPPED: usize = 4;
 
 /// Values as JSON, by the names of their parameters.
 type Overrides = BTreeMap<String, String>;
@@ -140,9 +143,9 @@ impl RuleReader<'_> {
         let Some(when) = rule.field("when") else { return true };
         // The reader of the field reports a value that is not text.
         let Ok(expression) = condition(when.value) else { return true };
-        let may_be_tagged = *self.may_have_bare_tag.get_or_init(|| position::may_have_bare_tag(self.source));
+        let may_be_tagged = *self.may_have_bare_tag.get_or_init(|| may_have_bare_tag(self.source));
         let error = match Condition::compile(&expression) {
-            _any if may_be_tagged && position::follows_bare_tag(self.source, when.value.at) => {
+            _any if may_be_tagged && follows_bare_tag(self.source, when.value.at) => {
                 when.error("YAML drops the `!` before this condition; put the whole condition in quotes")
             }
             Ok(compiled) => {
@@ -155,7 +158,7 @@ impl RuleReader<'_> {
                 ))
             }
             Err(error) => {
-                let at = position::within(self.source, when.value.at, &expression, error.offset);
+                let at = within(self.source, when.value.at, &expression, error.offset);
                 settings::SettingError { line: at.line, column: at.column, ..when.error(error.message) }
             }
         };
@@ -347,4 +350,45 @@ fn rule_json(rule: &Rule) -> Json {
         fields.insert("exceptions".to_owned(), json!(rule.exceptions));
     }
     exported
+}
+
+/// The position of byte `offset` of `value`, which is written at `start` in `source`. It is `start` itself if the text
+/// there does not spell the value, as with an alias.
+///
+/// YAML changes only white space and quotes, so the value's other characters appear in the source in their order.
+fn within(source: &str, start: SourcePosition, value: &str, offset: usize) -> SourcePosition {
+    let lines = source.trim_start_matches('\u{feff}').lines().zip(1_u32..);
+    let letters = lines.skip_while(|(_text, line)| *line < start.line).flat_map(|(text, line)| {
+        text.chars().zip(1_u32..).map(move |(letter, column)| (letter, SourcePosition { line, column }))
+    });
+    let letters = letters.skip_while(|(_letter, at)| at.line == start.line && at.column < start.column);
+    let mut letters = letters.filter(|(letter, _at)| !letter.is_whitespace()).peekable();
+    // The header of a block takes the rest of its line.
+    if letters.peek().is_some_and(|(first, _at)| matches!(first, '|' | '>') && !value.starts_with(*first)) {
+        while letters.next_if(|(_letter, at)| at.line == start.line).is_some() {}
+    }
+    let mut end = start;
+    for (own_offset, own) in value.char_indices().filter(|(_offset, own)| !own.is_whitespace()) {
+        let Some((_letter, at)) = letters.by_ref().take(MAX_SKIPPED).find(|(letter, _at)| *letter == own)
+        else {
+            return start;
+        };
+        if own_offset >= offset {
+            return at;
+        }
+        end = SourcePosition { column: at.column.saturating_add(1), ..at };
+    }
+    end
+}
+
+/// Whether `source` may have a `!` that stands alone. YAML reads it as a tag without effect, and drops it.
+fn may_have_bare_tag(source: &str) -> bool {
+    source.split(" !").skip(1).any(|rest| rest.starts_with(char::is_whitespace))
+}
+
+/// Whether such a `!` precedes the value at `start` on its line.
+fn follows_bare_tag(source: &str, start: SourcePosition) -> bool {
+    let line = source.lines().nth((start.line as usize).saturating_sub(1)).unwrap_or_default();
+    let before: String = line.chars().take((start.column as usize).saturating_sub(1)).collect();
+    before.trim_end().ends_with(" !")
 }

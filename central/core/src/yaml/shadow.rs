@@ -5,7 +5,7 @@ use settings::scalar::{MODEL_NAME, Scalar, between};
 use settings::shape::DECIMAL;
 use settings::shape::Shape::Type;
 use settings::{SettingValue, decimal, number};
-use wire::catalog::policy::shadow::ShadowTraffic;
+use wire::catalog::policy::ShadowTraffic;
 
 /// [`decimal`] counts in billionths.
 const BILLIONTHS_PER_MILLIONTH: u64 = 1_000;

@@ -3,7 +3,7 @@
 use settings::scalar::{Scalar, one_of};
 use settings::{FieldReader, positive};
 use wire::catalog::RouteStrategy;
-use wire::catalog::policy::strategy::{Selection, Strategy};
+use wire::catalog::policy::{Selection, Strategy};
 
 const STRATEGY: Scalar<Strategy> = choice!(Strategy, "a strategy", one_of);
 

@@ -9,7 +9,7 @@ use settings::scalar::MODEL_NAME;
 use settings::shape::Shape::{List, Object, OneOf, Required};
 use settings::shape::{Field, Shape, TEXT, TEXTS};
 use settings::{FieldReader, word};
-use wire::catalog::policy::substitutes::{ScenarioModels, SubstituteWhen, Substitutes};
+use wire::catalog::policy::{ScenarioModels, SubstituteWhen, Substitutes};
 
 use super::section::{ExportedFields, Section};
 use super::values::variant;

@@ -6,7 +6,7 @@ use settings::scalar::{DOLLARS, FLAG, MODEL_NAME, Scalar, one_of};
 use settings::shape::Shape::Raw;
 use settings::shape::{ANY_MAP, TEXT};
 use settings::{FieldReader, SettingValue, whole};
-use wire::catalog::policy::verification::VerificationPolicy;
+use wire::catalog::policy::VerificationPolicy;
 use wire::verification::CheckKind;
 
 use super::values;

@@ -1,7 +1,7 @@
 //! The settings of mid-stream continuation and of shadow traffic.
 
 use central_core::yaml;
-use wire::catalog::policy::prefill::PrefillStyle;
+use wire::catalog::policy::PrefillStyle;
 use wire::catalog::{BudgetScope, Catalog};
 
 use crate::files::{applied, faults, resolved};

@@ -11,7 +11,7 @@ use runtime::Lock;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::checks::SpendSample;
-use super::{LiveFilter, LiveView, summary};
+use super::{LiveFilter, LiveView, build_summary};
 
 /// Maximum number of event streams per node.
 const MAX_VIEWERS: usize = 128;
@@ -159,7 +159,7 @@ impl LiveView {
                 let snapshot = self.snapshot();
                 let filter = filter.clone();
                 let spend = *spend.borrow();
-                let encode = move || serde_json::to_string(&summary::build(&snapshot, &filter, spend));
+                let encode = move || serde_json::to_string(&build_summary(&snapshot, &filter, spend));
                 if let Ok(Ok(json)) = self.host.compute(encode).await {
                     feed.send_replace(format!("event: summary\ndata: {json}\n\n").into());
                 }

@@ -241,7 +241,7 @@ pub(crate) fn name<T: std::str::FromStr<Err = base::IdError>>(text: &str) -> T {
 }
 
 fn summarize(mesh: &MeshSnapshot, filter: &LiveFilter) -> api::LiveSummary {
-    summary::build(mesh, filter, None)
+    build_summary(mesh, filter, None)
 }
 
 fn flows(flows: &[api::LiveFlow]) -> Vec<String> {

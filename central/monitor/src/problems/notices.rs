@@ -296,7 +296,7 @@ mod tests {
     use std::sync::Arc;
 
     use central_api::AttentionSeverity;
-    use wire::catalog::policy::content_log::ContentLog;
+    use wire::catalog::policy::ContentLog;
     use wire::stored::BucketStatus;
 
     use super::*;

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, Full};
 use instant_acme::{BodyWrapper, BytesResponse, CertificateIdentifier, HttpClient};
 use runtime::{Host, Lock};
 use serde_json::Value;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::ProxyChoice;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 

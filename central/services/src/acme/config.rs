@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use base::Name;
 use central_core::acme::{CertificateRequest, CertificateSpec, ValidationMethod};
-use central_core::yaml::integrations::parse_directory;
-use central_core::yaml::integrations::{domain, email, is_http_challenge};
+use central_core::yaml::integrations::{domain, email, is_http_challenge, parse_directory};
 use settings::scalar::{NAME, PATH, REGION_NAME, STRING, U32};
 use settings::shape::{BOOLEAN, Shape, TEXT, TEXTS};
 use settings::{SettingValue, flag, table, text};

@@ -13,11 +13,10 @@ use egress::UpstreamTls;
 use futures_util::future::BoxFuture;
 use runtime::Host;
 
-use super::AcmeDelivery;
 use super::client::{CaClient, OrderError};
 use super::config::AcmeConfig;
 use super::keys::{LeafCertificate, account_owner, certificate_owner};
-use super::schedule::{self, Lifetime};
+use super::{AcmeDelivery, Lifetime, delegation_delay, renewal_query_delay, retry_delay};
 use crate::seal::SealKeys;
 
 /// Interval between checks of the leadership and of the certificates.
@@ -83,7 +82,7 @@ impl CertificateIssuer {
                 tracing::warn!(%error, "cannot replicate the state of listener certificates");
                 // The replicated backoff may be what failed to commit.
                 failures = failures.saturating_add(1);
-                host.sleep(schedule::retry_delay(failures, false, None)).await;
+                host.sleep(retry_delay(failures, false, None)).await;
             };
             tokio::select! {
                 biased;
@@ -185,9 +184,9 @@ impl CertificateIssuer {
         let is_refusal = matches!(error, OrderError::Rejected(_));
         let asked = self.client.take_retry_after();
         let delay = if is_refusal && self.awaits_delegation(name) {
-            schedule::delegation_delay(failures, asked)
+            delegation_delay(failures, asked)
         } else {
-            schedule::retry_delay(failures, is_refusal, asked)
+            retry_delay(failures, is_refusal, asked)
         };
         let text = error.to_string().replace(char::is_control, " ");
         let why: String = text.chars().take(MAX_ERROR_CHARS).collect();
@@ -223,7 +222,7 @@ impl CertificateIssuer {
             Some(id) => self.client.renewal_window(id).await,
             None => Ok(None),
         };
-        let delay = schedule::renewal_query_delay(window.is_ok(), self.client.take_retry_after());
+        let delay = renewal_query_delay(window.is_ok(), self.client.take_retry_after());
         self.queries.insert(name.clone(), self.host.now() + delay);
         match (window, leaf) {
             (Ok(window @ Some(_)), Some(leaf)) if window != issued.window => {

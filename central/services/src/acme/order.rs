@@ -14,10 +14,9 @@ use instant_acme::{
 };
 use wire::acme::ChallengeResponse;
 
-use super::CertificateIssuer;
 use super::client::OrderError;
 use super::keys::{self, LeafCertificate, certificate_owner};
-use super::schedule::Lifetime;
+use super::{CertificateIssuer, Lifetime};
 
 /// First and longest interval between polls of an order, unless the CA asks for another.
 const POLL_INTERVAL: Backoff = Backoff { first: Duration::from_millis(250), cap: Duration::from_secs(5) };

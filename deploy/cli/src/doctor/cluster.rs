@@ -16,7 +16,7 @@ use egress::{FetchError, FetchErrorKind, HttpClient, Origin};
 use futures_util::future::join_all;
 use runtime::Host;
 use serde_json::Value;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::ProxyChoice;
 
 use super::findings::{Area, Findings, Severity};
 use super::machine::{self, DIAL_TIMEOUT};
@@ -70,7 +70,7 @@ pub(super) async fn check(
         }
         let CatalogResponse { catalog, .. } = admin.call(routes::GET_CATALOG).await?;
         upstreams(host, &catalog, region, findings).await;
-        super::issuers::check(host, &catalog, findings).await;
+        super::check_issuers(host, &catalog, findings).await;
         Ok(())
     }
     .await;

@@ -16,7 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use runtime::{AbortOnDrop, Host, StreamListener};
 use tokio::sync::Semaphore;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::ProxyChoice;
 
 use super::state::reachable;
 

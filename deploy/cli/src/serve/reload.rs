@@ -11,9 +11,8 @@ use commands::failure::{CliError, CliResult, ExitReason};
 use commands::gateway::reconcile::{ConfigFiles, current_epoch};
 use tokio::signal::unix::Signal;
 
-use super::request;
 use super::state::{ReloadRecord, RunningInfo};
-use super::{Gateway, QUORUM_TIMEOUT};
+use super::{Gateway, QUORUM_TIMEOUT, request};
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Limits the changes in `mesh.json`, which every command reads.

@@ -14,7 +14,7 @@ use egress::HttpClient;
 use mesh::NodeCredentials;
 use runtime::Host;
 use telemetry::metrics::LINK_RTT_SECONDS;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::ProxyChoice;
 
 use super::files::GeneratedFiles;
 use super::layout::LocalMeshLayout;

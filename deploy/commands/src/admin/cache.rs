@@ -5,7 +5,7 @@ use central_api::{CacheResponse, PurgeCacheRequest, routes};
 use super::edit::print_change;
 use super::requests::warn_of_gaps;
 use super::status::dollars;
-use crate::args::cache::CacheCommand;
+use crate::args::CacheCommand;
 use crate::confirm::confirm;
 use crate::failure::CliResult;
 use crate::out::{self, Table};

@@ -10,13 +10,12 @@ use central_core::yaml::{ResolvedSecrets, SourceFile};
 use serde_json::{Value, json};
 
 use super::edit::{confirm_prune, print_change, print_plan};
-use crate::args;
 use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::gateway::preview::warn_of_removals;
 use crate::out::utc;
-use crate::{files, out, sources};
+use crate::{args, files, out, sources};
 
 pub async fn plan(
     admin: &AdminClient,
@@ -143,7 +142,7 @@ pub async fn epochs(admin: &AdminClient, as_json: bool) -> CliResult {
     })
 }
 
-pub async fn rollback(admin: &AdminClient, options: &args::rollback::RollbackArgs) -> CliResult {
+pub async fn rollback(admin: &AdminClient, options: &args::RollbackArgs) -> CliResult {
     let mesh = admin.address();
     let question = match (&options.object, options.change) {
         (Some(object), _) => format!("Restore an earlier version of {object} in the mesh at {mesh}?"),

@@ -5,8 +5,7 @@ use std::time::Duration;
 use central_api::{DnsResponse, EditRequest, routes};
 use runtime::Host;
 use serde_json::{Value, json};
-use wire::catalog::ObjectKind;
-use wire::catalog::dns::ManagedZone;
+use wire::catalog::{ManagedZone, ObjectKind};
 
 use super::edit;
 use super::objects::write::{ObjectChange, commit};

@@ -5,8 +5,7 @@ use serde_json::Value;
 
 use super::objects::cell;
 use super::requests::warn_of_gaps;
-use crate::args::ReportArgs;
-use crate::args::guardrails::TestArgs;
+use crate::args::{ReportArgs, TestArgs};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult};
 use crate::files;

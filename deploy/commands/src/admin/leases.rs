@@ -5,11 +5,10 @@ use central_api::{LeaseRow, LostEdgeRequest, routes};
 
 use super::decisions::print_decision;
 use super::status::{amount, window};
-use crate::args;
 use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::failure::CliResult;
-use crate::out;
+use crate::{args, out};
 
 pub fn run(options: &args::Leases) -> CliResult {
     let Some(args::LeasesCommand::Lost { edge, refund, life, reason, id, confirm: ask, report }) =

@@ -1,23 +1,23 @@
 //! `portolan regions`: their state, the traffic plan, and orders that move traffic.
 
-mod add;
-
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::IpAddr;
 
 use central_api::{
     AttentionItem, AttentionKind, AttentionSeverity, LatchRow, RegionsResponse, SiteLatchRequest,
     SiteOrderRequest, SiteReturnRequest, routes,
 };
+use mesh::join::JoinToken;
 use serde::Serialize;
 use wire::regions::SiteName;
 
+use super::identities::{JoinLine, JoinTerms, join_line};
 use super::{placement, print_json, problems};
 use crate::args::ReportArgs;
-use crate::args::regions::{EvacuateArgs, RegionsCommand};
+use crate::args::regions::{AddRegionsArgs, EvacuateArgs, RegionsCommand};
 use crate::failure::CliResult;
-use crate::out::utc;
-use crate::out::{self, Table};
+use crate::out::{self, Table, utc};
 
 const NO_PLAN: &str =
     "no traffic plan yet: models with replicas are planned within ten seconds of their first few requests";
@@ -29,7 +29,7 @@ pub fn run(command: RegionsCommand) -> CliResult {
     match command {
         RegionsCommand::List(report) => list(&report),
         RegionsCommand::Plan(report) => plan(&report),
-        RegionsCommand::Add(options) => add::run(&options),
+        RegionsCommand::Add(options) => add_regions(&options),
         RegionsCommand::Drain(options) => evacuate(routes::DRAIN_SITE, options),
         RegionsCommand::Evacuate(options) => evacuate(routes::SHIFT_SITE, options),
         RegionsCommand::Remove(options) => super::removal::remove_region(&options),
@@ -240,4 +240,40 @@ pub(crate) fn join_or_dash(items: impl IntoIterator<Item = impl Display>) -> Str
         .map(|item| item.to_string())
         .reduce(|all, one| format!("{all}, {one}"))
         .unwrap_or_else(|| "-".to_owned())
+}
+
+fn add_regions(options: &AddRegionsArgs) -> CliResult {
+    let terms = JoinTerms { edge_only: options.edge_only, uses: options.uses, ttl_s: options.ttl };
+    options.report.run(async |admin| {
+        let mut lines = Vec::new();
+        for region in &options.regions {
+            lines.push(join_line(admin, region, terms).await?);
+        }
+        if lines.iter().any(has_only_loopback) {
+            out::stderr_line(
+                "warning: the mesh has only a loopback address, which other machines cannot reach; start \
+                 `portolan serve` again with --advertise ADDRESS, and repeat this command",
+            );
+        }
+        out::report(options.report.json, &lines, || {
+            for JoinLine { region, command, expires, .. } in &lines {
+                out::stderr_line(format_args!(
+                    "Run this on the machine in {region} before {}:",
+                    utc(*expires)
+                ));
+                out::line(command);
+            }
+            if !options.edge_only {
+                out::stderr_line("A token works once, and gives full control of the mesh. Keep it secret.");
+            }
+        })
+    })
+}
+
+fn has_only_loopback(line: &JoinLine) -> bool {
+    let is_loopback =
+        |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let token = line.token.parse::<JoinToken>().ok();
+    let invitation = token.as_ref().and_then(JoinToken::machine);
+    invitation.is_some_and(|invitation| invitation.members.iter().all(|(host, _port)| is_loopback(host)))
 }

@@ -1,16 +1,13 @@
 //! `portolan status`: problems, nodes and links, epochs, models, budgets.
 
-mod certificates;
-mod registered;
 mod summary;
-mod verification;
 
 use std::collections::BTreeMap;
 
-use base::{Amount, NanoUsd};
-use base::{Name, Unit, WindowId};
+use base::{Amount, Name, NanoUsd, Unit, WallMs, WindowId};
 use central_api::{
-    AttentionItem, BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, SiteRow, StatusResponse, routes,
+    AttentionItem, BudgetRow, CertificateRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow,
+    RegisteredReplicaRow, SiteRow, StatusFeedRow, StatusResponse, VerificationRow, routes, status_name,
 };
 use serde::Serialize;
 use wire::regions::SiteName;
@@ -20,6 +17,9 @@ use crate::client::AdminClient;
 use crate::failure::CliResult;
 use crate::out::{self, Table, utc};
 use summary::OmittedRows;
+
+/// More domains than this are only counted.
+const MAX_DOMAINS_SHOWN: usize = 3;
 
 /// The output of `status --json`.
 #[derive(Serialize)]
@@ -99,11 +99,11 @@ fn print_state(mut status: StatusResponse, sites: &BTreeMap<SiteName, SiteRow>, 
     if !is_brief && !summary.omits_links {
         section("links", &links_table(&status));
     }
-    section("listener certificates", &certificates::table(&status.certificates));
+    section("listener certificates", &certificates_table(&status.certificates));
     section("models", &models_table(&status.models));
-    section("registered replicas", &registered::table(&status.registered_replicas));
-    section("verification", &verification::table(&status.verifications));
-    section("status feeds", &verification::feeds_table(&status.status_feeds));
+    section("registered replicas", &registered_table(&status.registered_replicas));
+    section("verification", &verification_table(&status.verifications));
+    section("status feeds", &feeds_table(&status.status_feeds));
     let omitted: &[&str] = if is_brief { &super::budgets::LEASE_COLUMNS } else { &[] };
     section("budgets", &budgets_table(&status.budgets).without(omitted));
     section("provider keys", &keys_table(&status.keys, &status.problems));
@@ -324,11 +324,7 @@ pub fn wide_amount(unit: Unit, value: u128) -> String {
 
 /// Formats a budget window by its start time.
 pub fn window(window: WindowId) -> String {
-    if window.0 == 0 {
-        "total".to_owned()
-    } else {
-        format!("from {}", utc(base::WallMs::from_millis(window.0)))
-    }
+    if window.0 == 0 { "total".to_owned() } else { format!("from {}", utc(WallMs::from_millis(window.0))) }
 }
 
 pub(crate) fn yes_no(value: bool) -> String {
@@ -337,6 +333,78 @@ pub(crate) fn yes_no(value: bool) -> String {
 
 fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+fn certificates_table(certificates: &[CertificateRow]) -> Table {
+    let date = |at: Option<WallMs>| or_dash(at.map(utc));
+    Table::of(certificates)
+        .column("certificate", |row| &row.name)
+        .column("domains", |row| {
+            let mut domains: Vec<String> = row.domains.iter().take(MAX_DOMAINS_SHOWN).cloned().collect();
+            if row.domains.len() > domains.len() {
+                domains.push(format!("{} more", row.domains.len() - domains.len()));
+            }
+            domains.join(", ")
+        })
+        .column("state", |row| &row.state)
+        .column("expires", |row| date(row.expires))
+        .column("next order", |row| date(row.next_order))
+        .column("error", |row| or_dash(row.error.as_ref()))
+        .build()
+}
+
+fn registered_table(replicas: &[RegisteredReplicaRow]) -> Table {
+    let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
+    let pairs = |all: &BTreeMap<String, String>| {
+        or_dash(all.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", "))
+    };
+    Table::of(replicas)
+        .column("model", |replica| &replica.model)
+        .column("replica", |replica| &replica.name)
+        .column("region", |replica| &replica.region)
+        .column("url", |replica| &replica.url)
+        .column("version", |replica| or_dash(replica.version.clone()))
+        .column("weight", |replica| {
+            format!("{}{}", replica.weight, if replica.standby { ", standby" } else { "" })
+        })
+        .column("tags", |replica| pairs(&replica.tags))
+        .column("resources", |replica| pairs(&replica.resources))
+        .column("token", |replica| &replica.token)
+        .column("since", |replica| utc(replica.since))
+        .build()
+}
+
+fn verification_table(models: &[VerificationRow]) -> Table {
+    Table::of(models)
+        .column("model", |row| &row.model)
+        .column("required", |row| yes_no(row.required))
+        .column("blocked", |row| yes_no(row.blocked))
+        .column("result", |row| or_dash(row.status.map(status_name)))
+        .column("verified", |row| date(row.at))
+        .column("next", |row| {
+            let next = row.next.map(|at| if at == WallMs::default() { "now".to_owned() } else { utc(at) });
+            or_dash(next)
+        })
+        .column("problem", |row| {
+            or_dash(row.problems.first().map(|first| format!("{}: {}", first.check.as_str(), first.detail)))
+        })
+        .build()
+}
+
+fn feeds_table(feeds: &[StatusFeedRow]) -> Table {
+    Table::of(feeds)
+        .column("provider", |row| &row.provider)
+        .column("outage", |row| {
+            let none = if row.since.is_some() && row.error.is_none() { "none" } else { "unknown" };
+            row.outage.clone().unwrap_or_else(|| none.to_owned())
+        })
+        .column("since", |row| date(row.since))
+        .column("feed error", |row| or_dash(row.error.as_ref()))
+        .build()
+}
+
+fn date(at: Option<WallMs>) -> String {
+    or_dash(at.map(utc))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use base::disk::DiskOutlook;
 use base::{Name, WallMs};
 use central_api::{AcceptGapsRequest, GapRow, GapState, StorageResponse, routes};
 
-use crate::args::storage::StorageCommand;
+use crate::args::StorageCommand;
 use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::failure::{CliError, CliResult};

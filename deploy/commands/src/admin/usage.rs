@@ -6,11 +6,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::status::dollars;
 use crate::args::{OutputFormat, Usage, UsageFilterArgs};
-use crate::bills;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::out;
 use crate::out::utc;
+use crate::{bills, out};
 
 /// Shown in the model column for credit that was charged because of a crash.
 const CRASH: &str = "(crash charges)";

@@ -5,7 +5,7 @@ use std::time::Duration;
 use central_api::{MigrationState, UsageStoreResponse, routes};
 use runtime::Host;
 
-use crate::args::usage_store::MigrationCommand;
+use crate::args::MigrationCommand;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;

@@ -7,11 +7,11 @@ use clap::Subcommand;
 
 use super::objects::{Verbs, nouns};
 use super::{
-    BillsCommand, ConfirmArgs, ContextArgs, CorrectArgs, DeleteArgs, Demo, Doctor, Explain, FileArgs,
-    ImportCommand, Init, Leases, LedgerCommand, Members, ModelsCommand, Node, Pki, PricesCommand, ProbeArgs,
-    Receipts, ReportArgs, RepriceArgs, SchemaArgs, Serve, SetArgs, Up, Usage, ValidateArgs, audit, backup,
-    cache, content, dns, events, guardrails, identities, keys, login, mcp, people, regions, registration,
-    removal, requests, rollback, rollout, route, storage, usage_store,
+    BillsCommand, CacheCommand, ConfirmArgs, ContextArgs, CorrectArgs, DeleteArgs, Demo, Doctor, Explain,
+    FileArgs, ImportCommand, Init, Leases, LedgerCommand, Members, ModelsCommand, Node, Pki, PricesCommand,
+    ProbeArgs, Receipts, ReportArgs, RepriceArgs, RollbackArgs, SchemaArgs, Serve, SetArgs, StorageCommand,
+    TestArgs, Up, Usage, UsageStoreCommand, ValidateArgs, audit, backup, content, dns, events, identities,
+    keys, login, mcp, people, regions, registration, removal, requests, rollout, route,
 };
 
 #[derive(Debug, Subcommand)]
@@ -63,7 +63,7 @@ pub enum Command {
     Mcp(Mcp),
     /// Show or purge the response cache
     #[command(subcommand)]
-    Cache(cache::CacheCommand),
+    Cache(CacheCommand),
     /// Give a team or customer a key, a budget and limits
     #[command(subcommand)]
     Tenants(Tenants),
@@ -186,7 +186,7 @@ pub enum Guardrails {
     #[command(flatten)]
     Object(Verbs<nouns::Guardrails>),
     /// Show what a guardrail's rules do with a text, without calling a model
-    Test(guardrails::TestArgs),
+    Test(TestArgs),
     /// Count the results of each guardrail since the edges started
     Results(ReportArgs),
 }
@@ -288,7 +288,7 @@ pub enum UsageCommand {
     Currency(events::CurrencyCommand),
     /// Show where usage is stored, or move it to ClickHouse
     #[command(subcommand)]
-    Store(usage_store::UsageStoreCommand),
+    Store(UsageStoreCommand),
 }
 
 #[derive(Debug, Subcommand)]
@@ -371,7 +371,7 @@ pub enum Config {
     /// List the versions (epochs) of the configuration, newest first
     History(ReportArgs),
     /// Return to an earlier version of the configuration or of one object, or undo one change
-    Rollback(rollback::RollbackArgs),
+    Rollback(RollbackArgs),
     /// Print the JSON Schema of a configuration file, for editors
     Schema(SchemaArgs),
     /// Print the OpenAPI document of the admin API; needs no mesh
@@ -427,7 +427,7 @@ pub enum Nodes {
     },
     /// Show disk space and the usage stores, or accept a loss of receipts
     #[command(subcommand)]
-    Storage(storage::StorageCommand),
+    Storage(StorageCommand),
     /// Run a demo model server with an OpenAI-compatible API
     Demo(Demo),
     #[command(flatten)]

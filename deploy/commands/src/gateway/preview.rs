@@ -3,8 +3,7 @@
 use central_api::{ApplyRequest, routes};
 use central_core::tenants::retention::GRACE_PERIOD;
 
-use super::directory::ServeDirectory;
-use super::directory::read_json;
+use super::directory::{ServeDirectory, read_json};
 use super::reconcile::{EPOCH_NOTE, ObjectNames, removals};
 use crate::args::AdminArgs;
 use crate::client::AdminClient;

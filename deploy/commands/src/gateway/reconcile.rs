@@ -16,8 +16,7 @@ use central_core::yaml::{self, ResolvedSecrets, SourceFile};
 use serde_json::Value;
 use settings::{SecretReference, SettingError, SettingValue, ValueKind};
 
-use super::directory::ServeDirectory;
-use super::directory::{read_json, write_json};
+use super::directory::{ServeDirectory, read_json, write_json};
 use crate::admin::catalog;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};

@@ -9,8 +9,7 @@ use http::Request;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use runtime::Host;
 use serde_json::Value;
-use wire::catalog::Transport;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::{ProxyChoice, Transport};
 
 use crate::failure::{CliError, ExitReason};
 

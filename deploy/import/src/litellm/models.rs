@@ -7,13 +7,12 @@ use central_core::model_facts;
 use commands::exact_json::{entries, items, nano, text, whole};
 use serde_json::{Map, Value, json};
 
-use super::Conversion;
 use super::input::{exported_models, given, is_off};
 use super::output::{first_fault, remove_empty};
 use super::pricing::ModelEntries;
 use super::report::Grade::{Approximate, Exact, Manual};
 use super::upstream::{DeploymentParams, SecretPart, Upstream};
-use super::wildcards::is_pattern;
+use super::{Conversion, is_pattern};
 
 /// Leaves room for the suffixes of a name's deployments and pools.
 const MAX_NAME_CHARS: usize = 112;

@@ -6,13 +6,12 @@ use base::WallMs;
 use commands::exact_json::{entries, items, nano, whole};
 use serde_json::{Map, Value, json};
 
-use super::Conversion;
 use super::input::{given, is_off, is_unset};
 use super::models::is_model_name;
 use super::output::first_fault;
 use super::report::Grade::{Approximate, Exact, Manual, Unsupported};
 use super::routes::PublicNames;
-use super::wildcards;
+use super::{Conversion, adjust_allowed, is_pattern, wildcard_intersection};
 use crate::prices::rates::dollars;
 
 const LIMITS: [(&str, &str); 4] = [
@@ -85,7 +84,7 @@ impl AccessTerms {
     /// Narrows the models and adds the obstacles of a key's owner.
     pub(super) fn restrict(&mut self, owner: &Self, kind: &str) {
         self.models = match (self.models.take(), owner.models.clone()) {
-            (Some(own), Some(theirs)) => Some(wildcards::intersection(&own, &theirs)),
+            (Some(own), Some(theirs)) => Some(wildcard_intersection(&own, &theirs)),
             (own, theirs) => own.or(theirs),
         };
         self.obstacles.extend(owner.obstacles.iter().map(|reason| format!("its {kind}: {reason}")));
@@ -283,15 +282,14 @@ impl TermsReader<'_> {
             return self.conversion.grades.set(value, Exact, "");
         }
         let allowed: BTreeSet<String> = if self.conversion.config.roots.is_empty() {
-            let is_plain = |entry: &&&str| {
-                (is_model_name(entry) || wildcards::is_pattern(entry)) && !entry.ends_with("-models")
-            };
+            let is_plain =
+                |entry: &&&str| (is_model_name(entry) || is_pattern(entry)) && !entry.ends_with("-models");
             listed.iter().filter(is_plain).map(|entry| (*entry).to_owned()).collect()
         } else {
             let is_listed = |grant: &String| listed.iter().any(|pattern| matches(pattern, grant));
             let allowed = self.names.iter().filter(|(_name, grants)| grants.iter().any(is_listed));
             let mut allowed = allowed.map(|(name, _grants)| name.clone()).collect();
-            wildcards::adjust_allowed(&mut allowed, &listed, self.names);
+            adjust_allowed(&mut allowed, &listed, self.names);
             allowed
         };
         if listed.iter().all(|entry| allowed.contains(*entry)) {

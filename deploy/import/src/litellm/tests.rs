@@ -306,7 +306,7 @@ model_list:
     assert_eq!([&model("hosted")["price"]["output"], &model("proxied")["price"]["output"]], ["25", "5"]);
     assert!(imported.row("model_list[3]").note.starts_with(ESTIMATED));
     assert_eq!(imported.named("keys", "first")["hash"], format!("sha256:{}", sha256_hex("sk-new")));
-    let report = super::summary::lines(&imported.rows, false);
+    let report = super::summary_lines(&imported.rows, false);
     assert!(
         report[0].starts_with("manual") && report.contains(&"  a, b (input:8)".to_owned()),
         "{report:#?}"

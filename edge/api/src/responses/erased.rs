@@ -6,8 +6,8 @@ use std::time::Duration;
 use edge_call::dispatch::copies::CopyAction;
 use edge_pipeline::services::Edge;
 use edge_stages::store::bucket::tenants::SUSPENDED;
-use edge_stages::store::pending;
 use edge_stages::store::storage::Precondition;
+use edge_stages::store::{COPIES, encode_copies, parse_key};
 use futures_util::future::join_all;
 use wire::codec;
 use wire::responses::UpstreamCopy;
@@ -28,8 +28,7 @@ pub(super) async fn delete_copies(edge: &Edge) {
         edge.host.sleep(pause).await;
         let mut is_done = true;
         for key in store.storage.list(SUSPENDED).await.unwrap_or_default() {
-            if key.ends_with(pending::COPIES) && (store.bucket.is_none() || store.peers.is_responsible(&key))
-            {
+            if key.ends_with(COPIES) && (store.bucket.is_none() || store.peers.is_responsible(&key)) {
                 is_done &= delete_listed(edge, &key).await.unwrap_or(false);
             }
         }
@@ -40,7 +39,7 @@ pub(super) async fn delete_copies(edge: &Edge) {
 /// Returns whether the list `key` is gone. Otherwise it keeps the copies that are left, and those that failed come last.
 async fn delete_listed(edge: &Edge, key: &str) -> io::Result<bool> {
     let storage = &edge.responses.storage;
-    let Some((object, (tenant, saved_at))) = storage.get(key).await?.zip(pending::parse_key(key)) else {
+    let Some((object, (tenant, saved_at))) = storage.get(key).await?.zip(parse_key(key)) else {
         return Ok(true);
     };
     let mut left: Vec<UpstreamCopy> = codec::decode_state(&object.body).unwrap_or_default();
@@ -62,7 +61,7 @@ async fn delete_listed(edge: &Edge, key: &str) -> io::Result<bool> {
     if !left.is_empty() {
         if storage.now().since(saved_at) < MAX_AGE {
             return storage
-                .write(key, &pending::encode_copies(&left)?, Precondition::None)
+                .write(key, &encode_copies(&left)?, Precondition::None)
                 .await
                 .map(|_version| false);
         }

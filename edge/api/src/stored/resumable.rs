@@ -18,7 +18,7 @@ use edge_front::ingress::event_stream::{disable_buffering, is_event_stream};
 use edge_front::ingress::{BodyEnd, ResponseBody, headers};
 use edge_front::rejection::{HandlerResult, Rejection};
 use edge_pipeline::services::Edge;
-use edge_route::destination::clearance::Clearance;
+use edge_route::destination::Clearance;
 use egress::{BodyBuffer, MemoryBudget};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};

@@ -10,7 +10,7 @@ use wire::catalog::Operation;
 use wire::ledger::Receipt;
 
 use super::caller::{Answer, ModelCaller};
-use super::verdict::{Checked, Verdict};
+use super::{Checked, Verdict};
 
 const GATEWAY_FIX: &str =
     "report this as a fault of the gateway, with the output of `portolan explain` for this request";

@@ -5,7 +5,7 @@ use wire::catalog::{Dialect, Operation};
 
 use super::caller::ModelCaller;
 use super::requests::{merged, output_cap, with_text};
-use super::verdict::{Checked, Verdict};
+use super::{Checked, Verdict};
 
 /// The cap that the model is asked to exceed. It is the lowest that every API accepts.
 const SMALL_CAP: u64 = 16;

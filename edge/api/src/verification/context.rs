@@ -9,7 +9,7 @@ use wire::catalog::Operation;
 use super::caller::{Answer, ModelCaller};
 use super::failure::CallProblem;
 use super::requests::{PROMPT, merged, output_cap, with_text};
-use super::verdict::{Checked, Verdict};
+use super::{Checked, Verdict};
 
 /// Text on which vocabularies differ: digits, code, accents and scripts other than Latin.
 const MIXED_TEXT: &str = "Order 8472913056 was shipped on 2031-07-19. fn main() { let total_price = items.len() * 3; } \

@@ -8,8 +8,7 @@ use edge_route::arrival::tap::TapObservations;
 use wire::catalog::Operation;
 
 use super::caller::ModelCaller;
-use super::requests;
-use super::verdict::{Checked, Verdict};
+use super::{Checked, Verdict, requests};
 
 /// A call that got no complete response.
 #[derive(Debug)]

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use base::{Code, Mono};
 use edge_core::limits::{Cost, Limiter};
-use egress::call::verification::{UPSTREAM_REQUEST_LIMIT, UPSTREAM_TOKEN_LIMIT};
+use egress::call::{UPSTREAM_REQUEST_LIMIT, UPSTREAM_TOKEN_LIMIT};
 use runtime::Lock;
 use serde_json::json;
 use wire::catalog::Limits;
 
 use super::caller::{Answer, ModelCaller};
-use super::verdict::{Checked, Verdict};
+use super::{Checked, Verdict};
 
 /// A limiter that admits more calls than this is not filled.
 const MAX_FILLED_CALLS: u32 = 100_000;

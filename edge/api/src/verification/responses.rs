@@ -7,8 +7,7 @@ use serde_json::Value;
 use wire::catalog::Operation;
 
 use super::caller::{Answer, ModelCaller};
-use super::requests;
-use super::verdict::{Checked, Verdict};
+use super::{Checked, Verdict, requests};
 use crate::kserve;
 
 impl Answer {

@@ -5,7 +5,7 @@ use wire::catalog::Model;
 
 use super::caller::ModelCaller;
 use super::failure::CallProblem;
-use super::verdict::{Checked, Verdict};
+use super::{Checked, Verdict};
 
 pub(super) fn price(model: &Model, now: WallMs) -> Checked {
     let Some(price) = &model.price else {

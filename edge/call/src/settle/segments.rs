@@ -11,7 +11,7 @@ use edge_core::plan::TargetAttempt;
 use edge_route::convert::{OutboundCall, ParsedCall};
 use egress::CallProgress;
 use wire::call::{CallPurpose, CallTail};
-use wire::catalog::policy::prefill::PrefillStyle;
+use wire::catalog::policy::PrefillStyle;
 use wire::ledger::Outcome;
 
 use super::bill::amount;

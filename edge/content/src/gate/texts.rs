@@ -6,8 +6,7 @@ use std::mem;
 
 use json::index::Value;
 
-use super::GateMode;
-use super::window::releasable;
+use super::{GateMode, releasable};
 use crate::error::Result;
 use crate::listing::{Listing, Replacements, StreamedCalls};
 use crate::pdf::DocumentReader;

@@ -18,8 +18,8 @@ use std::time::Duration;
 use base::{LookupMap, ModelName, RegionName};
 use wire::catalog::apis::OtherApis;
 use wire::catalog::names::{ModelBindings, ModelNames};
+use wire::catalog::policy::Selection;
 use wire::catalog::policy::lifecycle::NotLive;
-use wire::catalog::policy::strategy::Selection;
 use wire::catalog::{
     Catalog, Dialect, GroupScoring, Model, ModelGroup, ModelRating, Provider, Residency, ResourceProfile,
     Route, RouteStrategy, RouteTarget,

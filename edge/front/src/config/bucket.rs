@@ -8,7 +8,7 @@ use rusty_s3::{Credentials, UrlStyle};
 use settings::scalar::{FLAG, PATH};
 use settings::shape::TEXT;
 use settings::{SettingValue, table, text};
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::ProxyChoice;
 
 /// The region in signatures for stores that have no regions.
 const DEFAULT_REGION: &str = "us-east-1";

@@ -81,7 +81,7 @@ table! {
     /// Node limits.
     guard: nested(GUARD, guard);
     /// Calls from web pages.
-    cors: nested(super::cors::CORS, super::cors::read);
+    cors: nested(super::CORS, super::read_cors);
     /// Uploads and stored files.
     files: nested(FILES, files);
     /// Stored responses.

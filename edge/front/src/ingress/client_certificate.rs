@@ -14,8 +14,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, UnixTime};
-use wire::catalog::policy::TenantPolicy;
-use wire::catalog::policy::certificates::{CertificateTrust, certificate_key};
+use wire::catalog::policy::{CertificateTrust, TenantPolicy, certificate_key};
 use x509_parser::certificate::Validity;
 use x509_parser::extensions::GeneralName;
 

@@ -4,23 +4,21 @@
 //! checked in order, and the first that passes all its limiters gets its permits. Non-streaming calls and calls over a
 //! rate limit are rejected at once.
 
-mod depths;
-
 use std::borrow::Borrow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Mono;
+use base::{ModelName, Mono, TenantName};
 use edge_core::limits::LimitExceeded;
 use egress::{FairQueue, NotReady, QueueLimits, QueueRequest, ResourceId, SharedLimits, WaitResult};
-use runtime::Host;
+use runtime::{Host, Lock};
 use telemetry::metrics::EdgeMetrics;
 use wire::catalog::Model;
+use wire::catalog::policy::replica::QueueSettings;
 
 use crate::config::NodeLimits;
 use crate::limits::{LimitLevel, LimitPermits, LimitRefusal, LimitRequest, RateLimitStatus};
-use depths::ModelDepths;
 
 /// A batch call counts as interactive after this wait.
 const BATCH_AGING: Duration = Duration::from_secs(10);
@@ -207,6 +205,53 @@ fn contended_limiter(sharing: &SharedLimits, candidates: &[ModelLimitRequest], n
     })
 }
 
+/// The number of queued streams by model and tenant. It has no entry for zero.
+#[derive(Debug, Default)]
+struct ModelDepths(Lock<BTreeMap<ModelName, BTreeMap<TenantName, u32>>>);
+
+/// Counts one stream until it is dropped.
+#[derive(Debug)]
+struct DepthGuard<'a> {
+    depths: &'a ModelDepths,
+    model: ModelName,
+    tenant: TenantName,
+}
+
+impl ModelDepths {
+    /// Counts a stream; `None` if the model's queue, or the tenant's share of it, is full.
+    fn enter(
+        &self,
+        model: &ModelName,
+        tenant: &TenantName,
+        settings: QueueSettings,
+    ) -> Option<DepthGuard<'_>> {
+        let mut depths = self.0.lock();
+        let (total, own) = depths
+            .get(model)
+            .map_or((0, 0), |tenants| (tenants.values().sum(), tenants.get(tenant).copied().unwrap_or(0)));
+        if settings.depth.is_some_and(|max| total >= max)
+            || settings.tenant_depth.is_some_and(|max| own >= max)
+        {
+            return None;
+        }
+        depths.entry(model.clone()).or_default().insert(tenant.clone(), own + 1);
+        Some(DepthGuard { depths: self, model: model.clone(), tenant: tenant.clone() })
+    }
+}
+
+impl Drop for DepthGuard<'_> {
+    fn drop(&mut self) {
+        let mut depths = self.depths.0.lock();
+        let Some(tenants) = depths.get_mut(&self.model) else { return };
+        if let Some(own @ 2..) = tenants.remove(&self.tenant) {
+            tenants.insert(self.tenant.clone(), own - 1);
+        }
+        if tenants.is_empty() {
+            depths.remove(&self.model);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use base::Priority;
@@ -351,5 +396,20 @@ mod tests {
             self.hall.shared.host.sleep(Duration::from_millis(1)).await;
             waiting
         }
+    }
+
+    /// REQ LIM-3
+    #[test]
+    fn a_model_and_each_of_its_tenants_have_their_own_depth() {
+        let depths = ModelDepths::default();
+        let settings = QueueSettings { depth: Some(3), tenant_depth: Some(2), timeout_ms: None };
+        let enter = |model: &str, tenant: &str| {
+            depths.enter(&model.parse().unwrap(), &tenant.parse().unwrap(), settings)
+        };
+        let guards = [("m", "a"), ("m", "a"), ("m", "a"), ("m", "b"), ("m", "c"), ("n", "a")]
+            .map(|(model, tenant)| enter(model, tenant));
+        assert_eq!(guards.each_ref().map(Option::is_some), [true, true, false, true, false, true]);
+        drop(guards);
+        assert!(depths.0.lock().is_empty());
     }
 }

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Tokens;
-use base::base64;
+use base::{Tokens, base64};
 use dialect::measure::{MediaPart, video_duration_s};
 use dialect::view::MediaType;
 use dialect::wav::{Mp3Scanner, Recording};

@@ -139,7 +139,7 @@ impl ControlSession {
         let snapshots = self.snapshots.clone();
         let budgets = self.budgets.clone();
         let now = self.host.now();
-        move || super::records::collect(&snapshots, &budgets, now)
+        move || super::collect_records(&snapshots, &budgets, now)
     }
 
     pub(super) const fn boot(&self) -> u64 {

@@ -17,9 +17,8 @@ use wire::catalog::{Operation, Residency, SpeedProfile};
 use wire::prompt::PromptChain;
 use wire::regions::{Site, SiteSet};
 
-use super::RegionSteering;
-use super::reasons::SkippedSite;
 use super::routers::{ModelRouter, Routers};
+use super::{RegionSteering, SkippedSite};
 
 /// The inputs that steer one call, for all of its models.
 #[derive(Debug)]

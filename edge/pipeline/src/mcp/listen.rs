@@ -7,7 +7,7 @@ use bytes::Bytes;
 use edge_front::identity::Caller;
 use edge_front::ingress::{BodyEnd, ResponseBody};
 use edge_front::rejection::Rejection;
-use edge_route::destination::clearance::Clearance;
+use edge_route::destination::Clearance;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
@@ -16,9 +16,8 @@ use mcp::{Endpoint, Gateway, Listening, ServerName, StreamRelay, UpstreamRequest
 
 use super::identity::forwarding;
 use super::reply::{self, McpResult};
-use super::sessions::SERVER_WAIT;
 use super::stream::{KEEP_ALIVE, ServerStream};
-use super::{McpRequest, access, is_offered};
+use super::{McpRequest, SERVER_WAIT, access, is_offered};
 use crate::mcp_servers::link::ServerLink;
 use crate::services::Edge;
 

@@ -11,9 +11,8 @@ use mcp::{
     ServerError,
 };
 
-use super::McpRequest;
 use super::reply::McpResult;
-use super::sessions::server_wait;
+use super::{McpRequest, server_wait};
 use crate::mcp_servers::link::{EXCHANGE_TIMEOUT, LinkError, ServerLink};
 use crate::mcp_servers::shared_sessions::SessionUser;
 use crate::mcp_servers::{Catalogs, ServerState};

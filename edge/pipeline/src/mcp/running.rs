@@ -10,7 +10,7 @@ use mcp::{Exchange, Forward, Outcome, Reply, ReplyTo};
 use wire::call::{CallTail, McpCallKind};
 use wire::ledger;
 
-use super::guard::MessageGuard;
+use super::MessageGuard;
 use super::reply::{self, RefusalError};
 use super::stream::ServerStream;
 use crate::mcp_servers::link::ServerLink;

@@ -13,7 +13,7 @@ use edge_route::destination;
 use edge_route::routing::RouteError;
 use edge_route::routing::session::{SessionRoute, SessionUpstream};
 use edge_stages::guardrails::CallPolicy;
-use wire::catalog::policy::provider_tools::ProviderTool;
+use wire::catalog::policy::ProviderTool;
 
 use super::RealtimeRelay;
 

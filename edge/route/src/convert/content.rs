@@ -9,7 +9,7 @@ use dialect::canon::ToolChoice;
 use dialect::view::{self, ContentKinds, remove_tools};
 use edge_front::rejection::Rejection;
 use json::IndexedJson;
-use wire::catalog::policy::provider_tools::ProviderTool;
+use wire::catalog::policy::ProviderTool;
 use wire::catalog::{CallFeature, Operation};
 
 use super::foreign::ForeignCall;

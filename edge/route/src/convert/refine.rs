@@ -3,13 +3,14 @@
 //! Text is bounded by the model's own count of the conversation's last turn plus the bytes that are new, or else by the
 //! tokenizer that its name implies. Images, files, MP3 and video are read. The provider counts what the request does not show.
 
-mod count;
 mod operations;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use base::{ModelName, Name, Tokens};
+use bytes::Bytes;
+use dialect::count::CountEndpoint;
 use dialect::measure::{MeasuredRequest, MediaPart};
 use dialect::openai::CountedInput;
 use dialect::view::MediaType;
@@ -20,9 +21,11 @@ use edge_front::identity::Caller;
 use edge_front::reuse::{Fingerprints, ResultKey};
 use edge_front::tokenize::media::MS_PER_AUDIO_TOKEN;
 use edge_front::tokenize::{CallInput, Sampling};
+use runtime::Host;
 use tokens::Tokenizer;
 use wire::catalog::{Dialect, Model, Operation};
 
+use super::repair::HistoryRepair;
 use super::{ParsedCall, large, media};
 use crate::context::NodeContext;
 
@@ -34,6 +37,10 @@ const O200K_MODELS: [&str; 6] = ["gpt-4o", "gpt-4.1", "gpt-5", "o1", "o3", "o4"]
 const CL100K_MODELS: [&str; 3] = ["text-embedding-3-", "text-embedding-ada-002", "gpt-3.5-turbo-instruct"];
 /// No codec takes under 6 kbit/s.
 const MIN_AUDIO_KBPS: u32 = 6;
+/// Anthropic says that a bill may differ from its count by a small amount, so one part in this many is added.
+const MARGIN_DIVISOR: u64 = 32;
+/// These tokens are added too, for a short input.
+const MARGIN: Tokens = Tokens(256);
 
 /// The tighter input bounds and the limit on tool uses of a call under a short budget.
 #[derive(Clone, Debug, Default)]
@@ -267,6 +274,39 @@ impl ParsedCall {
             .map(of_part)
             .chain(audio)
             .try_fold(text, |sum, part| Some(sum.saturating_add(part?)))
+    }
+
+    /// The endpoint to ask, if only the context bounds the input at `model` and its provider has not been asked yet.
+    pub fn count_endpoint(&self, model: &Model) -> Option<CountEndpoint> {
+        let was_asked = self.refinement().is_some_and(|done| done.counts.contains_key(&model.name));
+        let is_due = self.operation == Operation::Chat && !was_asked && self.size(model).input.is_none();
+        CountEndpoint::of(model).filter(|_endpoint| is_due)
+    }
+
+    /// The request that counts the call as the `candidate` would get it.
+    pub async fn write_count(
+        &self,
+        host: &Host,
+        endpoint: CountEndpoint,
+        candidate: &Arc<ModelCandidate>,
+        bound: &CostBound,
+    ) -> Option<Bytes> {
+        let call = self.variant_at(&candidate.model).unwrap_or(self);
+        let writing = call.convert_with(host, candidate, bound, move |call, target| {
+            let body = call.serialize_repaired(target, HistoryRepair::default()).ok()?.body;
+            let body = dialect::apply_overrides(body.as_bytes()?, &target.model.request);
+            endpoint.write(&body, target.model.upstream_name())
+        });
+        writing.await?
+    }
+
+    /// Keeps the answer of the provider of `model`, or that it gave none.
+    pub fn set_count(&mut self, model: &Model, count: Option<Tokens>) {
+        let with_margin =
+            |count: Tokens| count.saturating_add(Tokens(count.0 / MARGIN_DIVISOR)).saturating_add(MARGIN);
+        self.update_refinement(|refinement| {
+            refinement.counts.insert(model.name.clone(), count.map(with_margin));
+        });
     }
 }
 

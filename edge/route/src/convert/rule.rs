@@ -20,7 +20,7 @@ use super::continuation::Continuation;
 use super::{Attachment, ParsedCall, large};
 use crate::context::NodeContext;
 use crate::request::CallRequest;
-use crate::upload::body::hold_copy;
+use crate::upload::hold_copy;
 
 /// Returns an edited copy of a body.
 type BodyEdit = dyn Fn(&IndexedJson) -> Result<Bytes, Rejection> + Send + Sync;

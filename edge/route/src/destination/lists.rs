@@ -5,8 +5,7 @@ use std::sync::Arc;
 use base::ModelName;
 use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
 use edge_front::identity::Caller;
-use wire::catalog::policy::provider_tools::ProviderTool;
-use wire::catalog::policy::substitutes::SubstituteWhen;
+use wire::catalog::policy::{ProviderTool, SubstituteWhen};
 
 use super::{Scenario, Sender};
 

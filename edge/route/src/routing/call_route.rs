@@ -15,8 +15,8 @@ use edge_front::snapshot::budgets::PayingBudget;
 use edge_link::regions::SteeringContext;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use wire::call::CallTail;
+use wire::catalog::policy::SubstituteWhen;
 use wire::catalog::policy::lifecycle::{Lifecycle, ModelStatus};
-use wire::catalog::policy::substitutes::SubstituteWhen;
 
 use super::bound_at;
 use super::downgrade::{Downgrade, DowngradeKinds};

@@ -6,8 +6,7 @@ use edge_core::plan::{ModelCandidate, UpstreamPath};
 use edge_link::regions::PlannedAttempt;
 
 use super::filters::ExclusionReason;
-use super::region_pin::serving_region;
-use super::{CallRoute, served_by};
+use super::{CallRoute, served_by, serving_region};
 
 impl CallRoute {
     /// Gives `reason` to each model that is no longer usable and has none yet.

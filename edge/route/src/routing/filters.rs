@@ -10,7 +10,7 @@ use edge_front::snapshot::budgets::PayingBudget;
 use smallvec::SmallVec;
 use wire::catalog::{Budget, Operation};
 
-use super::{RouteError, RoutingContext, capacity, region_pin};
+use super::{RouteError, RoutingContext, capacity, retain_pinned};
 use crate::destination::{self, Approach, Denial, Destination, PermittedModels};
 use crate::route_trace::RouteTrace;
 
@@ -207,7 +207,7 @@ pub(super) fn capable<'a>(
             });
         }
     }
-    region_pin::retain_pinned(&mut left, context)?;
+    retain_pinned(&mut left, context)?;
     Ok(left)
 }
 

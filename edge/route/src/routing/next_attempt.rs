@@ -6,10 +6,9 @@ use std::sync::Arc;
 use edge_core::plan::{ModelCandidate, NodeLinks, TargetAttempt, UpstreamPath};
 use edge_link::regions::{PlannedAttempt, RegionSteering};
 use upstream::Suspicion;
-use wire::catalog::policy::substitutes::SubstituteWhen;
+use wire::catalog::policy::SubstituteWhen;
 
-use super::region_pin::serving_region;
-use super::{CallRoute, bound_at};
+use super::{CallRoute, bound_at, serving_region};
 
 impl CallRoute {
     /// The next attempt; `None` when nothing is left to try.

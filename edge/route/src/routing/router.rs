@@ -8,7 +8,7 @@ use edge_front::tokenize::Sampling;
 use edge_link::budget::Budgets;
 use edge_link::regions::RegionSteering;
 use edge_link::regions::reachability::LinkView;
-use wire::catalog::policy::provider_tools::ProviderTool;
+use wire::catalog::policy::ProviderTool;
 
 use crate::context::NodeContext;
 use crate::convert::ParsedCall;

@@ -6,7 +6,6 @@
 
 pub mod confinement;
 mod facts;
-mod large;
 pub mod moderation;
 mod overrides;
 
@@ -19,15 +18,15 @@ use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
 use edge_front::identity::Caller;
 use edge_front::rejection::Rejection;
 use edge_front::snapshot::rules::{ResolvedRule, ResolvedRules};
-use rules::{EvalError, Verdict};
+use rules::{EvalError, Variable, Verdict};
 use wire::catalog::Operation;
 use wire::catalog::policy::rule::RuleException;
 
 use super::filters::{Candidates, ExclusionReason};
 use super::{RouteError, Router};
 use crate::arrival::Arrival;
-use crate::convert::ParsedCall;
 use crate::convert::rule::RuleOutcome;
+use crate::convert::{ParsedCall, large};
 use crate::destination::{self, Approach, Denial, Scenario, Sender};
 use crate::request::CallRequest;
 use crate::route_trace::RouteTrace;
@@ -92,7 +91,7 @@ pub async fn apply(
     request: &CallRequest,
     mut call: Box<ParsedCall>,
 ) -> Result<Box<ParsedCall>, Rejection> {
-    let verdicts = large::evaluate(router, request, &call).await;
+    let verdicts = evaluate_large(router, request, &call).await;
     let trace = Some(&request.details.route_trace);
     let outcome = choose(router, &request.arrival, &request.caller, &call, trace, verdicts.as_deref());
     if let Some((rule, resolved_route)) = outcome.as_ref().and_then(|outcome| outcome.applied.as_ref()) {
@@ -123,7 +122,7 @@ fn rules_of<'a>(caller: &'a Caller, call: &ParsedCall) -> Option<&'a Arc<Resolve
     Some(route)
 }
 
-/// Without a `trace`, the choice is a preview, and counts in no metric. `verdicts` are those of [`large::evaluate`].
+/// Without a `trace`, the choice is a preview, and counts in no metric. `verdicts` are those of [`evaluate_large`].
 fn choose(
     router: &Router,
     arrival: &Arrival,
@@ -331,4 +330,33 @@ impl<'r> RuleChoice<'_, 'r> {
         self.call.operation() == Operation::Embeddings
             && own().is_some_and(|own| own.model.embedding_space() != candidate.model.embedding_space())
     }
+}
+
+/// The verdicts up to the first match that cannot be skipped. `None` if they are quick to compute, or a job is lost.
+async fn evaluate_large(router: &Router, request: &CallRequest, call: &ParsedCall) -> Option<Vec<Verdict>> {
+    let len = Some(call.client_body().len()).filter(|len| *len > runtime::MAX_INLINE_BYTES)?;
+    let host = &router.node.host;
+    let conditions = &rules_of(&request.caller, call)?.conditions;
+    let mut tokens = None;
+    if conditions.reads_variable(Variable::PromptTokens) && large::is_large(call.client_json()) {
+        let estimating = host.compute_if_large(len, call.text_estimator());
+        tokens = Some(estimating.await.ok()?);
+    } else if !conditions.reads_body() {
+        return None;
+    }
+    let facts = conditions.copy_facts(
+        &CallFacts::new(router, &request.arrival, &request.caller, call).with_tokens(tokens),
+        call.client_body().clone(),
+    );
+    let conditions = Arc::clone(conditions);
+    let evaluating = host.compute_if_large(len, move || {
+        let mut verdicts = Vec::new();
+        let _last = conditions.select(
+            &facts,
+            |_index, verdict| verdicts.push(verdict),
+            |index| conditions.rules().get(index).filter(|one| !one.rule.allows(RuleException::NextRule)),
+        );
+        verdicts
+    });
+    evaluating.await.ok()
 }

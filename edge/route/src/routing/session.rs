@@ -7,8 +7,7 @@ use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute, TargetAttempt};
 use edge_front::identity::Caller;
 use wire::catalog::policy::replica::ReplicaTags;
 
-use super::region_pin::serving_region;
-use super::{CallRoute, RouteError, Router, RoutingContext, rollouts, rules};
+use super::{CallRoute, RouteError, Router, RoutingContext, rollouts, rules, serving_region};
 use crate::arrival::Arrival;
 use crate::convert::ParsedCall;
 use crate::destination::Approach;

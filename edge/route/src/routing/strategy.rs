@@ -11,7 +11,7 @@ use edge_core::plan::{ModelCandidate, OrderRequest, ResolvedRoute};
 use edge_core::strategy::ModelFigures;
 use runtime::Lock;
 use upstream::PrefixMatches;
-use wire::catalog::policy::strategy::Strategy;
+use wire::catalog::policy::Strategy;
 
 use super::affinity::is_warm;
 use super::scores::expected_cost;

@@ -10,7 +10,7 @@ use edge_core::plan::{ResolvedRoute, SubstituteGate};
 use edge_core::retry::FailedAttempt;
 use edge_front::identity::Caller;
 use edge_front::snapshot::resolutions::{ExtendedRoute, extend_route};
-use wire::catalog::policy::substitutes::SubstituteWhen;
+use wire::catalog::policy::SubstituteWhen;
 
 use super::filters::ExclusionReason;
 use super::{CallRoute, RouteError, RoutingContext};

@@ -17,7 +17,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::temp_file::StoredBytes;
-use super::{MultipartForm, Uploads, body, json_text, media_type};
+use super::{MultipartForm, Uploads, check_json_headers, check_unencoded, hold_copy, json_text, read_body};
 use crate::arrival::Arrival;
 use crate::context::NodeContext;
 
@@ -55,10 +55,10 @@ impl InferUpload {
         body: RequestBody,
     ) -> Result<Self, Rejection> {
         let headers = &arrival.headers;
-        media_type::check_unencoded(headers)?;
+        check_unencoded(headers)?;
         let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        let mut upload = if media_type.is_some() && media_type::check_json_headers(headers).is_ok() {
-            let json = json_text::without_mark(body::read_body(&uploads.node, caller, headers, body).await?);
+        let mut upload = if media_type.is_some() && check_json_headers(headers).is_ok() {
+            let json = json_text::without_mark(read_body(&uploads.node, caller, headers, body).await?);
             let node = Arc::clone(&uploads.node);
             let caller = caller.clone();
             uploads
@@ -134,7 +134,7 @@ impl InferUpload {
         let file = match data.map(decode).transpose()?.filter(|bytes| !bytes.is_empty()) {
             Some(bytes) => {
                 let range = 0..bytes.len() as u64;
-                Some((StoredBytes::Memory(body::hold_copy(node, caller, bytes.into())?), range))
+                Some((StoredBytes::Memory(hold_copy(node, caller, bytes.into())?), range))
             }
             None => None,
         };

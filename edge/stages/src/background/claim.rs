@@ -18,9 +18,8 @@ use bytes::Bytes;
 use runtime::{Lock, StopToken};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-use crate::store::ResponseStore;
-use crate::store::pending::{CLAIM, PAYER};
 use crate::store::storage::Precondition;
+use crate::store::{CLAIM, PAYER, ResponseStore};
 
 pub const TAKEOVER: Duration = Duration::from_secs(20);
 const VALIDITY: Duration = Duration::from_secs(15);

@@ -14,7 +14,7 @@ use edge_front::ingress::event_stream::disable_buffering;
 use edge_front::ingress::{BodyEnd, BodySender, ResponseBody};
 use edge_front::rejection::{HandlerResult, Rejection};
 use edge_route::convert::ParsedCall;
-use edge_route::destination::clearance::Clearance;
+use edge_route::destination::Clearance;
 use edge_route::request::CallRequest;
 use edge_route::routing::CallRoute;
 use futures_util::stream::{self, BoxStream};

@@ -14,7 +14,7 @@ use edge_route::context::NodeContext;
 use edge_route::convert::ParsedCall;
 use edge_route::request::CallRequest;
 use serde::Serialize;
-use wire::catalog::policy::cache::CacheScope;
+use wire::catalog::policy::CacheScope;
 use wire::idempotency::ShortDigest;
 use wire::siblings::ResponseOrigin;
 

@@ -7,12 +7,11 @@ use base::Code;
 use edge_front::ingress::CallKind;
 use edge_front::rejection::Rejection;
 use edge_front::snapshot::stores_responses;
-use edge_route::arrival::Arrival;
-use edge_route::arrival::directives::Directives;
 use edge_route::arrival::origin::CallOrigin;
+use edge_route::arrival::{Arrival, Directives};
 use edge_route::convert::ParsedCall;
 use edge_route::request::CallRequest;
-use edge_route::upload::media_type;
+use edge_route::upload::is_multipart;
 use edge_route::{overrides, routing};
 use telemetry::metrics::CacheResult;
 use tokio::sync::watch;
@@ -21,10 +20,9 @@ use wire::idempotency::ShortDigest;
 
 use super::key::{self, Digest, KeyInputs};
 use super::replay::{CacheHit, HitSource};
-use super::reshape;
 use super::slot::{CacheSlot, EntryTerms, StreamAnnouncer, StreamHandle};
 use super::store::{CacheEntry, Generations};
-use super::{CacheUse, EdgeCache, Forwarded};
+use super::{CacheUse, EdgeCache, Forwarded, reshape};
 use crate::guardrails::CallPolicy;
 
 /// The number of identical requests in flight that a request waits for in turn. If they all fail, it goes upstream.
@@ -137,8 +135,7 @@ fn bypass_reason(
 }
 
 fn is_upload(arrival: &Arrival) -> bool {
-    media_type::is_multipart(arrival.operation, &arrival.headers)
-        || arrival.target.verb == CallKind::MappedInfer
+    is_multipart(arrival.operation, &arrival.headers) || arrival.target.verb == CallKind::MappedInfer
 }
 
 fn stale_key(inputs: KeyInputs<'_>, request: ShortDigest) -> Option<Digest> {

@@ -12,7 +12,7 @@ use edge_front::ingress::event_stream::has_end_mark;
 use edge_front::ingress::{BodyEnd, ResponseBody};
 use edge_front::rejection::HandlerResult;
 use edge_front::snapshot::ConfigSnapshot;
-use edge_route::arrival::directives::Directives;
+use edge_route::arrival::Directives;
 use edge_route::convert::ParsedCall;
 use edge_route::routing::CallRoute;
 use http::{Response, StatusCode};
@@ -24,10 +24,9 @@ use wire::siblings::{ResponseForm, ResponseOrigin};
 
 use super::key::{self, Digest};
 use super::quality::ExpectedAnswer;
-use super::reshape;
 use super::shared_body::{SharedBody, SharedReader};
 use super::store::{CacheEntry, Generations};
-use super::{CachedResponse, EdgeCache, MAX_BODY_BYTES, StaleResponse, response_head};
+use super::{CachedResponse, EdgeCache, MAX_BODY_BYTES, StaleResponse, reshape, response_head};
 use crate::guardrails::CallPolicy;
 
 /// Announces a request's stream to the identical requests that wait. It is dropped when there is nothing more to wait for.

@@ -7,7 +7,7 @@ use content::{BodyKind, Listing, RuleScanner, ScanCache, ScanOptions};
 use edge_front::rejection::Rejection;
 use edge_front::reuse::Fingerprints;
 use edge_front::snapshot::guardrails::CompiledGuardrail;
-use edge_route::upload::body::{hold_copy, hold_edited};
+use edge_route::upload::{hold_copy, hold_edited};
 use guardrails::RuleSet;
 use json::{Edits, IndexedJson};
 use runtime::Lock;

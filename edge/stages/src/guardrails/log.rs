@@ -4,7 +4,6 @@
 //! counted. [`segments`] has the files, and [`search`] reads them.
 
 mod collect;
-mod search;
 mod segments;
 
 use std::io;
@@ -12,19 +11,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{RegionName, TenantId, TenantName};
-pub(super) use collect::LoggedCall;
-use collect::PendingEntry;
+use base::{RegionName, TenantId, TenantName, WallMs};
 use edge_front::snapshot::SnapshotStore;
 use egress::{BodyBuffer, MemoryBudget};
+use memchr::memmem;
 use runtime::{Host, StopToken};
-use segments::SegmentStore;
 use serde::{Deserialize, Serialize};
 use telemetry::metrics::GuardrailMetrics;
-use telemetry::rotating::Segment;
+use telemetry::rotating::{Segment, or_absent};
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use wire::catalog::policy::content_log::ContentLog;
-use wire::edge_query::{ContentEntry, ContentReply};
+use wire::catalog::Tenant;
+use wire::catalog::policy::ContentLog;
+use wire::edge_query::{ContentEntry, ContentLogQuery, ContentReply, MAX_CONTENT_ENTRIES};
+
+use collect::PendingEntry;
+use segments::{SegmentStore, retention};
+
+pub(super) use collect::LoggedCall;
 
 /// The most entries that wait to be written.
 const QUEUE_CAPACITY: usize = 1_024;
@@ -32,6 +35,8 @@ const MAX_BATCH: usize = 128;
 const CONCURRENT_SEARCHES: usize = 2;
 /// The interval between deletions of expired segments.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// A reply ends with the entry that takes it beyond this size.
+const MAX_REPLY_BYTES: usize = 2 << 20;
 
 /// The handle of the content log.
 #[derive(Debug)]
@@ -130,6 +135,44 @@ impl ContentLogger {
         let (reply, replied) = oneshot::channel();
         drop(self.commands.send(command(reply)).await);
         replied.await.map_err(|_stopped| io::Error::other("the edge is shutting down"))
+    }
+
+    /// The entries that match `query` and that a node in the region `reader` may read.
+    pub async fn search(&self, query: &ContentLogQuery, reader: &RegionName) -> ContentReply {
+        let _turn = self.searches.acquire().await;
+        let failed =
+            |error: io::Error| ContentReply { error: Some(error.to_string()), ..ContentReply::default() };
+        self.read(query, reader).await.unwrap_or_else(failed)
+    }
+
+    async fn read(&self, query: &ContentLogQuery, reader: &RegionName) -> io::Result<ContentReply> {
+        let tenant = self.snapshots.load().catalog().tenants.get(&query.tenant).map(Tenant::id);
+        let Some((settings, tenant)) = tenant.and_then(|id| Some((settings_of(&self.snapshots, &id)?, id)))
+        else {
+            return Ok(ContentReply::default());
+        };
+        let expired = self.host.wall().as_millis().saturating_sub(retention(&settings).as_secs() * 1_000);
+        let mut search = LogSearch {
+            query: query.clone(),
+            since: query.since.unwrap_or_default().max(WallMs::from_millis(expired)),
+            reader: settings.regions.contains(reader).then(|| reader.clone()),
+            reply: ContentReply::default(),
+            bytes: 0,
+        };
+        for segment in self.ask(|reply| Command::List(tenant, reply)).await? {
+            if search.reply.more || (query.request.is_some() && !search.reply.entries.is_empty()) {
+                break;
+            }
+            if segment.end >= search.since {
+                let lines = or_absent(self.host.disk().read(&segment.path).await)?;
+                search = self
+                    .host
+                    .compute(move || search.scan(&lines))
+                    .await
+                    .map_err(|_stopped| io::ErrorKind::Interrupted)?;
+            }
+        }
+        Ok(search.reply)
     }
 }
 
@@ -242,4 +285,73 @@ impl LogWriter {
 fn settings_of(snapshots: &SnapshotStore, tenant: &TenantId) -> Option<Arc<ContentLog>> {
     let settings = snapshots.load().catalog().tenant(tenant)?.policy.content_log.clone()?;
     settings.regions.contains(snapshots.home()).then_some(settings)
+}
+
+/// A search in progress.
+struct LogSearch {
+    query: ContentLogQuery,
+    /// The time of the oldest entry that is wanted and has not expired.
+    since: WallMs,
+    /// The region of the node that asks; `None` if the tenant's current settings exclude it.
+    reader: Option<RegionName>,
+    reply: ContentReply,
+    bytes: usize,
+}
+
+impl LogSearch {
+    /// Adds the matches of one segment. A line that a crash has cut is skipped.
+    fn scan(mut self, lines: &[u8]) -> Self {
+        let request = self.query.request.map(|request| request.to_string());
+        if request.as_ref().is_some_and(|request| memmem::find(lines, request.as_bytes()).is_none()) {
+            return self;
+        }
+        let limit = self.query.limit.min(MAX_CONTENT_ENTRIES) as usize;
+        for line in lines.rsplit(|byte| *byte == b'\n') {
+            let Ok(StoredEntry { regions, entry }) = serde_json::from_slice(line) else { continue };
+            let is_match = entry.at >= self.since
+                && self.query.until.is_none_or(|until| entry.at < until)
+                && self.query.key.as_ref().is_none_or(|key| *key == entry.key)
+                && request.as_ref().is_none_or(|request| *request == entry.request);
+            if !is_match {
+                continue;
+            }
+            // Pages are addressed by time, so the next one could not continue the newest millisecond.
+            let is_full = self.reply.entries.len() >= limit
+                && self.reply.entries.first().is_none_or(|newest| entry.at < newest.at);
+            if self.reader.as_ref().is_none_or(|reader| !regions.contains(reader)) {
+                self.reply.withheld += 1;
+            } else if is_full || self.bytes >= MAX_REPLY_BYTES {
+                self.reply.more = true;
+                break;
+            } else {
+                self.bytes += line.len();
+                self.reply.entries.push(entry);
+            }
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_has_all_entries_of_its_newest_millisecond() {
+        let line = |at: u64| {
+            format!(
+                r#"{{"regions":["eu"],"entry":{{"request":"r","at":{at},"node":"n","key":"k","model":"m","input":[],"output":[],"truncated":false}}}}"#
+            )
+        };
+        let tenant = "acme".parse().unwrap();
+        let search = LogSearch {
+            query: ContentLogQuery { tenant, request: None, key: None, since: None, until: None, limit: 2 },
+            since: WallMs::default(),
+            reader: "eu".parse().ok(),
+            reply: ContentReply::default(),
+            bytes: 0,
+        };
+        let reply = search.scan([4, 5, 5, 5].map(line).join("\n").as_bytes()).reply;
+        assert_eq!((reply.entries.len(), reply.more), (3, true));
+    }
 }

@@ -9,7 +9,7 @@ use base::{Amount, KeyHash, Mono, NanoUsd, Usage};
 use edge_call::settle::{CallHook, OpenCall};
 use edge_front::ingress::{ResponseBody, headers};
 use edge_front::rejection::Rejection;
-use edge_route::destination::clearance::Clearance;
+use edge_route::destination::Clearance;
 use http::{HeaderValue, Response};
 use runtime::{Elapsed, Lock, StopHandle};
 use wire::idempotency::{ClaimConclusion, ClaimResponse, KeyClaim, ReplayedResponse};

@@ -17,7 +17,7 @@ use wire::idempotency::{
 };
 
 use super::outbox::ConclusionOutbox;
-use super::slots::{ClaimSlot, ClaimSlots};
+use super::{ClaimSlot, ClaimSlots};
 
 /// Timeout for a claim or a cached response: longer than an election plus a commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

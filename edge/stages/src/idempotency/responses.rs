@@ -11,7 +11,7 @@ use base::{KeyHash, Mono, RequestId, TenantLru, TenantName};
 use bytes::Bytes;
 use edge_front::ingress::observer::BodyObserver;
 use edge_front::ingress::{ResponseBody, StallMonitor};
-use edge_route::destination::clearance::Clearance;
+use edge_route::destination::Clearance;
 use http::Response;
 use runtime::Lock;
 use wire::idempotency::{KeyClaim, ReplayRequest, ReplayedResponse};

@@ -4,7 +4,6 @@
 //! for this release fails the probe.
 
 mod conditions;
-mod credentials;
 pub mod export;
 mod layout;
 pub mod records;
@@ -12,29 +11,30 @@ mod retention;
 pub mod tenants;
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use base::{Name, WallMs};
+use base::{Mono, Name, WallMs};
 use bytes::Bytes;
-use edge_front::config::BucketConfig;
+use edge_front::config::{BucketConfig, parse_key, signing_key};
 use edge_front::rejection::BUCKET_UNAVAILABLE;
 use edge_route::context::NodeContext;
-use egress::{Egress, FetchPool};
+use egress::{Credential, Egress, FetchPool};
 use futures_util::future::try_join_all;
 use http::header::{CONTENT_LENGTH, DATE, ETAG};
 use http::{Request, Response};
 use jiff::Timestamp;
-use runtime::{BoxFuture, Lock};
-use rusty_s3::S3Action as _;
+use runtime::{BoxFuture, Host, Lock};
 use rusty_s3::actions::ListObjectsV2;
+use rusty_s3::{Credentials, S3Action as _};
 use tokio::sync::{Notify, Semaphore, watch};
+use wire::catalog::{Auth, CloudIdentity, Sigv4};
 use wire::stored::BucketStatus;
 
 use super::storage::{ListedObject, Object, Precondition};
 use conditions::{Condition, ConditionForm};
-use credentials::CredentialSource;
 use layout::{Layout, Migration};
 
 /// Concurrent requests of one operation.
@@ -55,6 +55,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A signature is valid for this many seconds before and after this node's time.
 const MAX_SKEW_S: u64 = 300;
+/// The file is read again after this long, so that a key can be rotated without a restart.
+const FILE_TTL: Duration = Duration::from_secs(10);
 
 /// The keys of one mesh and region in a bucket. Every error has the kind [`BUCKET_UNAVAILABLE`].
 #[derive(Debug)]
@@ -298,12 +300,7 @@ impl Bucket {
         Ok(response)
     }
 
-    fn sign(
-        &self,
-        key: &str,
-        action: Action<'_>,
-        credentials: &rusty_s3::Credentials,
-    ) -> Option<Request<Bytes>> {
+    fn sign(&self, key: &str, action: Action<'_>, credentials: &Credentials) -> Option<Request<Bytes>> {
         let from = (self.node.host.wall().as_millis() / 1_000).saturating_sub(MAX_SKEW_S);
         let from = Timestamp::from_second(i64::try_from(from).ok()?).ok()?;
         let s3 = &self.config.location.0;
@@ -413,6 +410,55 @@ fn date(response: &Response<Bytes>) -> Option<u64> {
 fn error_code(xml: &[u8]) -> Option<&str> {
     let (code, _rest) = str::from_utf8(xml).ok()?.split_once("<Code>")?.1.split_once('<')?;
     (code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric())).then_some(code)
+}
+
+/// The configured sources of a key.
+#[derive(Debug)]
+struct CredentialSource {
+    file: Option<PathBuf>,
+    /// The file's key, and when it was read.
+    cached: Lock<Option<(Credentials, Mono)>>,
+    identity: Option<Credential>,
+}
+
+impl CredentialSource {
+    fn new(config: &BucketConfig) -> Self {
+        let scope = Sigv4 { region: config.location.0.region().to_owned(), service: "s3".to_owned() };
+        let identity = Credential::new(Auth::Identity(CloudIdentity::Aws(scope)), "");
+        Self {
+            file: config.credential_file.clone(),
+            cached: Lock::default(),
+            identity: config.cloud_identity.then_some(identity),
+        }
+    }
+
+    /// The error is a message for the operator.
+    async fn current(&self, host: &Host, egress: &Egress) -> Result<Credentials, String> {
+        if let Some(file) = &self.file {
+            return self.read_file(host, file).await;
+        }
+        let variables = host.environment();
+        if let Some((id, secret)) =
+            variables.get("AWS_ACCESS_KEY_ID").zip(variables.get("AWS_SECRET_ACCESS_KEY"))
+        {
+            return Ok(signing_key(id, secret, variables.get("AWS_SESSION_TOKEN")));
+        }
+        let identity = self.identity.as_ref().ok_or(
+            "there is no key; set `bucket.credential_file`, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or `bucket.cloud_identity`",
+        )?;
+        parse_key(&identity.identity_token(egress).await?)
+            .ok_or_else(|| "the role's key is invalid".to_owned())
+    }
+
+    async fn read_file(&self, host: &Host, file: &Path) -> Result<Credentials, String> {
+        let cached = self.cached.lock().clone();
+        if let Some((key, _read)) = cached.filter(|(_key, read)| host.now().since(*read) < FILE_TTL) {
+            return Ok(key);
+        }
+        let key = BucketConfig::read_key(host, file).await?;
+        *self.cached.lock() = Some((key.clone(), host.now()));
+        Ok(key)
+    }
 }
 
 #[cfg(test)]

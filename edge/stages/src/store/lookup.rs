@@ -10,9 +10,8 @@ use wire::catalog::Residency;
 use wire::responses::{StoreQuery, StoreRecord};
 use wire::stored::ObjectOwner;
 
-use super::quota::LookupCharge;
 use super::remote::Replies;
-use super::{MAX_ID_BYTES, ResponseStore, table};
+use super::{LookupCharge, MAX_ID_BYTES, ResponseStore, table};
 
 /// Most ids remembered as belonging to no one else. Beyond that, the tenant with the most loses one.
 pub(super) const MAX_UNOWNED_IDS: usize = 8_192;

@@ -6,8 +6,7 @@ use json::framing::array;
 use json::framing::sse::{self, EventAction, read_event};
 use wire::catalog::mapping::MappedFraming;
 
-use super::audio::Base64Decoder;
-use super::{ApiAdapter, values};
+use super::{ApiAdapter, Base64Decoder, values};
 use crate::api::output_buffer;
 use crate::canon::{ChatEvent, EventBuilder, PartDelta, UsageTracker};
 use crate::framing::characters::CharacterJoiner;

@@ -4,7 +4,7 @@ use base::{HostedTool, NanoUsd, ServiceTier, ToolUses};
 use serde_json::{Map, Value, json};
 
 use crate::canon::ReportedUsage;
-use crate::priced_fields::tier;
+use crate::priced_fields::{is_regional, parse_served_tier};
 use crate::usage::{MAX_PLAUSIBLE_TOKENS, UsageCounts};
 
 /// Merges the usage reports of one response. Reports are cumulative, so the latest value of each count wins. A count
@@ -42,8 +42,8 @@ impl UsageReports {
     /// Merges a `usage` object.
     pub(crate) fn add(&mut self, usage: &Value) {
         let word = |name| usage.get(name).and_then(Value::as_str);
-        self.tier = word("service_tier").and_then(tier::parse_served_tier).or(self.tier);
-        self.regional = word("inference_geo").map(tier::is_regional).or(self.regional);
+        self.tier = word("service_tier").and_then(parse_served_tier).or(self.tier);
+        self.regional = word("inference_geo").map(is_regional).or(self.regional);
         if let Some(speed) = word("speed") {
             self.is_fast = speed == "fast";
             self.tier = self.tier.or(Some(ServiceTier::Standard));

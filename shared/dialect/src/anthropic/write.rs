@@ -2,18 +2,26 @@
 
 mod block;
 mod options;
-mod thinking;
-mod turn;
 
-use json::tree::{Json, Object};
-use serde_json::{Map, Value};
-use wire::catalog::traits::ReasoningControl;
+use json::tree::{Json, Object, object};
+use serde_json::{Map, Value, json};
+use wire::catalog::traits::{Keyword as _, ReasoningControl};
 
 use super::support::feature_support;
 use crate::canon::{
-    ApiFeature, ChatCall, ConversionError, LossReport, ReasoningConfig, put_conversation_last,
+    ApiFeature, ChatCall, ChatRole, ChatTurn, ContentPart, ConversionError, Effort, LossReport,
+    ReasoningConfig, ToolChoice, put_conversation_last, reasoning_feature,
 };
-pub(crate) use thinking::{NO_BUDGET, thinking_budget};
+use crate::history::continues_without_thinking;
+use block::blocks;
+
+/// The smallest thinking budget that the API accepts, in tokens.
+const MIN_BUDGET: u64 = 1_024;
+const FORCED_TOOL_CALL: &str = "reasoning cannot be combined with a forced tool call";
+const LIMIT_TOO_LOW: &str =
+    "the output limit is too low for reasoning: the budget must be at least 1024 tokens and below it";
+pub(crate) const NO_BUDGET: &str = "the model chooses how much to reason";
+const UNSIGNED_TOOL_CALL: &str = "an earlier tool call lacks the signed reasoning that the model requires";
 
 /// Properties that differ between the models of this API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -161,4 +169,173 @@ impl<'a> AnthropicBodyBuilder<'a> {
         put_conversation_last(&mut self.fields);
         self.fields
     }
+
+    /// Writes the conversation. Adjacent turns with the same role are merged, as the API would do. Assistant turns with
+    /// no supported content are skipped.
+    fn conversation(
+        &mut self,
+        system: &'a [ContentPart],
+        turns: &'a [ChatTurn],
+    ) -> Result<(), ConversionError> {
+        let instructions = blocks(system, self.losses)?;
+        let mut messages: Vec<AnthropicMessage<'a>> = Vec::with_capacity(turns.len());
+        for turn in turns {
+            let ChatTurn { role, name, parts } = turn;
+            if name.is_some() {
+                self.check_feature(ApiFeature::SpeakerName)?;
+            }
+            let turn_blocks = blocks(parts, self.losses)?;
+            if turn_blocks.is_empty() && *role != ChatRole::User {
+                continue;
+            }
+            // A later system message stays in its place, so that the start of the prompt does not change.
+            let role = if *role == ChatRole::System { ChatRole::User } else { *role };
+            match messages.last_mut() {
+                Some(last) if last.role == role => last.blocks.extend(turn_blocks),
+                Some(_) | None => messages.push(AnthropicMessage { role, blocks: turn_blocks }),
+            }
+        }
+        if let Some(AnthropicMessage { role: ChatRole::Assistant, .. }) = messages.last() {
+            self.check_feature(ApiFeature::Prefill)?;
+        }
+        self.put_some("system", (!instructions.is_empty()).then(|| content(instructions)));
+        if messages.is_empty() {
+            return Err(ConversionError::new(
+                "messages",
+                "contains only system messages; add a user message",
+            ));
+        }
+        // A user message must keep its form when the mark moves on to a later one.
+        let has_marks = turns.iter().flat_map(|turn| &turn.parts).any(ContentPart::is_cached);
+        let messages =
+            messages.into_iter().map(|one| message(one, has_marks)).collect::<Result<Vec<_>, _>>()?;
+        self.put("messages", messages);
+        Ok(())
+    }
+
+    /// Gives every cache mark written so far a lifetime of one hour.
+    fn cache_for_one_hour(&mut self) {
+        self.fields.0.iter_mut().for_each(|(_name, value)| extend_cache_lifetime(value));
+    }
+}
+
+impl AnthropicBodyBuilder<'_> {
+    /// Writes the thinking settings. `cap` is the output token limit, if any.
+    fn thinking(
+        &mut self,
+        call: &ChatCall,
+        mode: ThinkingMode,
+        cap: Option<u64>,
+    ) -> Result<(), ConversionError> {
+        let Some(thinking) = call.thinking else { return Ok(()) };
+        let feature = reasoning_feature(thinking);
+        if !self.check_feature(feature)? {
+            return Ok(());
+        }
+        if thinking == ReasoningConfig::Off {
+            self.put("thinking", json!({"type": "disabled"}));
+            return Ok(());
+        }
+        if !call.tools.is_empty() && matches!(call.tool_choice, Some(ToolChoice::Any | ToolChoice::Named(_)))
+        {
+            self.report_loss(feature, FORCED_TOOL_CALL);
+            return Ok(());
+        }
+        match mode {
+            ThinkingMode::ByEffort => self.by_effort(thinking),
+            ThinkingMode::ByBudget if continues_without_thinking(call) => {
+                self.report_loss(feature, UNSIGNED_TOOL_CALL);
+            }
+            ThinkingMode::ByBudget => self.by_budget(thinking, cap),
+        }
+        Ok(())
+    }
+
+    fn by_effort(&mut self, thinking: ReasoningConfig) {
+        match thinking {
+            ReasoningConfig::Off | ReasoningConfig::Adaptive => {}
+            ReasoningConfig::Effort(effort) => {
+                self.config.insert("effort".to_owned(), effort.max(Effort::Low).as_str().into());
+            }
+            ReasoningConfig::Budget(_) => self.report_loss(ApiFeature::ThinkingBudget, NO_BUDGET),
+        }
+        self.is_thinking = true;
+        self.put("thinking", json!({"type": "adaptive"}));
+    }
+
+    fn by_budget(&mut self, thinking: ReasoningConfig, cap: Option<u64>) {
+        let Some(tokens) = thinking_budget(thinking, cap) else {
+            return self.report_loss(reasoning_feature(thinking), LIMIT_TOO_LOW);
+        };
+        self.is_thinking = true;
+        self.put("thinking", json!({"type": "enabled", "budget_tokens": tokens}));
+    }
+}
+
+/// Returns a budget that is at least the minimum and below the output limit; `None` if both cannot hold.
+pub(crate) fn thinking_budget(thinking: ReasoningConfig, cap: Option<u64>) -> Option<u64> {
+    let wanted = match thinking {
+        ReasoningConfig::Off => return None,
+        ReasoningConfig::Adaptive => budget(Effort::High),
+        ReasoningConfig::Effort(effort) => budget(effort),
+        ReasoningConfig::Budget(tokens) => tokens,
+    };
+    let max_budget = cap.map_or(u64::MAX, |cap| cap.saturating_sub(1));
+    (max_budget >= MIN_BUDGET).then(|| wanted.clamp(MIN_BUDGET, max_budget))
+}
+
+/// Maps effort to a token budget. The highest is the most that the API advises without streaming.
+const fn budget(effort: Effort) -> u64 {
+    match effort {
+        Effort::Minimal => MIN_BUDGET,
+        Effort::Low => 4_096,
+        Effort::Medium => 8_192,
+        Effort::High => 16_384,
+        Effort::ExtraHigh => 24_576,
+        Effort::Max => 32_768,
+    }
+}
+
+/// A user or assistant message under construction.
+struct AnthropicMessage<'a> {
+    role: ChatRole,
+    blocks: Vec<Json<'a>>,
+}
+
+fn extend_cache_lifetime(list: &mut Json<'_>) {
+    let Json::Array(items) = list else { return };
+    for item in items {
+        if let Some(Json::Object(mark)) = item.get_mut("cache_control") {
+            mark.insert("ttl", "1h".into());
+        }
+        item.get_mut("content").into_iter().for_each(extend_cache_lifetime);
+    }
+}
+
+fn message(message: AnthropicMessage<'_>, always_array: bool) -> Result<Json<'_>, ConversionError> {
+    let AnthropicMessage { role, mut blocks } = message;
+    if blocks.is_empty() {
+        let hint = "contains a blank user message, which this model's API rejects; remove it";
+        return Err(ConversionError::new("messages", hint));
+    }
+    Ok(match role {
+        ChatRole::Assistant => object! {"role": "assistant", "content": content(blocks)},
+        ChatRole::User | ChatRole::System => {
+            // Tool results come first.
+            blocks.sort_by_key(|block| block.text("type") != "tool_result");
+            object! {"role": "user", "content": if always_array { blocks.into() } else { content(blocks) }}
+        }
+    })
+}
+
+/// Writes a single plain text block as a string, which every server accepts, and anything else as an array.
+fn content(mut blocks: Vec<Json<'_>>) -> Json<'_> {
+    if let [block] = blocks.as_mut_slice()
+        && block.text("type") == "text"
+        && block.get("cache_control").is_none()
+        && let Some(text) = block.get_mut("text")
+    {
+        return std::mem::take(text);
+    }
+    blocks.into()
 }

@@ -7,7 +7,7 @@ use crate::adapter::values::{count, items, parse, text};
 use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason};
 use crate::framing::eventstream::EventStreamMessage;
 use crate::openai::StreamReadError;
-use crate::priced_fields::tier;
+use crate::priced_fields::parse_served_tier;
 
 pub(crate) fn read_response(body: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     for (index, block) in items(body, "/output/message/content").iter().enumerate() {
@@ -100,7 +100,7 @@ fn usage(body: &Value) -> Option<ReportedUsage> {
         cache_written_1h: written_1h
             .filter_map(|detail| count(detail, "/inputTokens"))
             .reduce(u64::saturating_add),
-        service_tier: tier::parse_served_tier(text(body, "/serviceTier/type")),
+        service_tier: parse_served_tier(text(body, "/serviceTier/type")),
         input,
         cached,
         cache_written,

@@ -3,7 +3,6 @@
 //! A constraint that the subset lacks moves to the description and is reported by path, or is rejected if the schema is
 //! strict. A recursive schema is rejected, because the subset has no references.
 
-mod constraints;
 mod read;
 
 use json::shape::MAX_DEPTH;
@@ -115,16 +114,15 @@ impl<'a> SubsetWriter<'a> {
             if self.keyword(name, value, fields, path, &mut out)? {
                 continue;
             }
-            let is_described = constraints::is_assertion(name, value) || name == "format";
+            let is_described = is_assertion(name, value) || name == "format";
             described.extend(is_described.then_some((name.as_str(), value)));
             self.losses
                 .drop(child_path(path, name), if is_described { "moved to the description" } else { "" });
         }
         crate::fit::describe(&mut out, &described);
         let listed = fields.get("enum").and_then(Value::as_array).map(Vec::as_slice);
-        if let Some(kind) = listed
-            .or_else(|| fields.get("const").map(std::slice::from_ref))
-            .and_then(constraints::common_type)
+        if let Some(kind) =
+            listed.or_else(|| fields.get("const").map(std::slice::from_ref)).and_then(common_type)
         {
             // A range of numbers would include the fractions between listed integers.
             if kind == "INTEGER" || !out.contains_key("type") {
@@ -255,7 +253,7 @@ impl<'a> SubsetWriter<'a> {
             self.put(out, "enum", given.into(), path);
             return true;
         }
-        let Some((min, max)) = constraints::exact_range(&given) else {
+        let Some((min, max)) = exact_range(&given) else {
             return [true, false].into_iter().all(|flag| given.contains(&flag.into()));
         };
         self.put(out, "minimum", min, path.clone());
@@ -360,6 +358,59 @@ fn infer_type(out: &mut Map<String, Value>) {
     if let Some((_, kind)) = known.into_iter().find(|(name, _kind)| out.contains_key(*name)) {
         out.insert("type".to_owned(), kind.into());
     }
+}
+
+/// Keywords that restrict the valid values. Other unknown keywords, such as `format`, only annotate them.
+const ASSERTIONS: [&str; 20] = [
+    "enum",
+    "const",
+    "multipleOf",
+    "exclusiveMinimum",
+    "exclusiveMaximum",
+    "uniqueItems",
+    "contains",
+    "minContains",
+    "maxContains",
+    "prefixItems",
+    "items",
+    "additionalProperties",
+    "patternProperties",
+    "propertyNames",
+    "dependentRequired",
+    "dependentSchemas",
+    "not",
+    "if",
+    "then",
+    "else",
+];
+
+/// Whether the keyword with this value restricts anything.
+fn is_assertion(name: &str, value: &Value) -> bool {
+    ASSERTIONS.contains(&name) && (name, value) != ("uniqueItems", &Value::Bool(false))
+}
+
+/// The bounds of a range that holds exactly these values: one number, or consecutive integers.
+fn exact_range(values: &[Value]) -> Option<(Value, Value)> {
+    if let [number @ Value::Number(_)] = values {
+        return Some((number.clone(), number.clone()));
+    }
+    let mut integers: Vec<i64> = values.iter().map(Value::as_i64).collect::<Option<_>>()?;
+    integers.sort_unstable();
+    integers.dedup();
+    let min = *integers.first()?;
+    let max = *integers.last()?;
+    (max.abs_diff(min) < integers.len() as u64).then(|| (min.into(), max.into()))
+}
+
+/// The subset's type of values that are all booleans, all integers or all numbers.
+fn common_type(values: &[Value]) -> Option<&'static str> {
+    let all = |is: fn(&Value) -> bool| !values.is_empty() && values.iter().all(is);
+    let types = [
+        (all(Value::is_boolean), "BOOLEAN"),
+        (all(Value::is_i64), "INTEGER"),
+        (all(Value::is_number), "NUMBER"),
+    ];
+    types.into_iter().find_map(|(is_common, name)| is_common.then_some(name))
 }
 
 #[cfg(test)]

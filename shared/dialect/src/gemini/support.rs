@@ -58,7 +58,7 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::LogitBias
         | ApiFeature::User
         | ApiFeature::Metadata => Dropped(NO_PARAMETER),
-        ApiFeature::ServiceTier => Dropped(crate::priced_fields::tier::ONLY_IF_PRICED),
+        ApiFeature::ServiceTier => Dropped(crate::priced_fields::ONLY_IF_PRICED),
         ApiFeature::StoredMedia => Refused(STORED_MEDIA),
     }
 }

@@ -5,7 +5,7 @@ use base::ServiceTier;
 use serde_json::{Map, Value, json};
 
 use crate::canon::ReportedUsage;
-use crate::priced_fields::tier;
+use crate::priced_fields::parse_served_tier;
 use crate::usage::MAX_PLAUSIBLE_TOKENS;
 
 /// A count is not a non-negative integer, or is implausibly large.
@@ -55,7 +55,7 @@ pub(crate) fn read(value: &Value) -> Option<ReportedUsage> {
             .map(|image| image.min(output)),
         service_tier: ["serviceTier", "trafficType"]
             .into_iter()
-            .find_map(|name| tier::parse_served_tier(fields.get(name)?.as_str()?)),
+            .find_map(|name| parse_served_tier(fields.get(name)?.as_str()?)),
         ..ReportedUsage::default()
     })
 }

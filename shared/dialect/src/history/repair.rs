@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde_json::json;
 use wire::catalog::Dialect;
 
-use super::{DUPLICATE_ID, HistoryTarget, conversation_path, pictures};
+use super::{DUPLICATE_ID, HistoryTarget, NOT_SENT_BACK, STAND_IN, conversation_path};
 use crate::canon::{ChatCall, ChatRole, ChatTurn, ContentPart, LossReport, ToolCall, ToolResult};
 
 /// The result of a tool call that the client did not answer. It has fewer tokens than the call's JSON syntax has bytes, so
@@ -129,8 +129,8 @@ impl Repair<'_> {
                     has_calls = true;
                 }
                 ContentPart::Media(media) if self.target.dialect != Dialect::Gemini => {
-                    *part = ContentPart::Text { text: pictures::STAND_IN.to_owned(), cache: media.cache };
-                    self.report(pictures::NOT_SENT_BACK);
+                    *part = ContentPart::Text { text: STAND_IN.to_owned(), cache: media.cache };
+                    self.report(NOT_SENT_BACK);
                 }
                 _other => {}
             }

@@ -5,7 +5,7 @@ use base::Usage;
 use super::error::{UpstreamError, upstream_error};
 use super::fields::ResponseFields;
 use crate::ResponseFindings;
-use crate::priced_fields::tier;
+use crate::priced_fields::parse_served_tier;
 use crate::usage::UsageCounts;
 
 /// A 2xx response holds no valid result.
@@ -91,7 +91,7 @@ pub(super) fn usage(raw: &str) -> Option<Usage> {
 /// Returns `usage` with the tier named by the response's `service_tier`.
 pub(super) fn with_service_tier(usage: Usage, service_tier: Option<&str>) -> Usage {
     let word = service_tier.and_then(|raw| raw.strip_circumfix('"', '"'));
-    Usage { service_tier: word.and_then(tier::parse_served_tier).or(usage.service_tier), ..usage }
+    Usage { service_tier: word.and_then(parse_served_tier).or(usage.service_tier), ..usage }
 }
 
 #[cfg(test)]

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use base::base64;
-use base::{Tokens, Usage};
+use base::{Tokens, Usage, base64};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use wire::catalog::Operation;

@@ -10,7 +10,7 @@ use base::Tokens;
 use bytes::Bytes;
 use json::RawObject;
 use serde_json::{Value, json};
-use wire::catalog::policy::prefill::PrefillStyle;
+use wire::catalog::policy::PrefillStyle;
 
 use super::{Obstacle, StreamShape};
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use json::framing::sse::{self, read_event};
 use json::tree::{self, Json};
 use serde_json::Value;
-use wire::catalog::policy::prefill::PrefillStyle;
+use wire::catalog::policy::PrefillStyle;
 
 use super::chunks::ChunkIdentity;
 use super::messages::ContentBlocks;

@@ -4,7 +4,8 @@ use base::{Tokens, Usage};
 use json::framing::{MAX_EVENT, sse};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use wire::catalog::policy::prefill::PrefillStyle::{self, Anthropic, LlamaCpp, Vllm};
+use wire::catalog::policy::PrefillStyle;
+use wire::catalog::policy::PrefillStyle::{Anthropic, LlamaCpp, Vllm};
 
 use super::StreamShape::{Chat, Completions, Messages};
 use super::*;

@@ -8,7 +8,7 @@ use memchr::memmem;
 use serde::de::DeserializeOwned;
 
 use super::{
-    ADAPTER_FIELD, DEFAULT_MAX_USES, FieldLocation, PricedField, PricedFieldKind, PricedFields, tier,
+    ADAPTER_FIELD, DEFAULT_MAX_USES, FieldLocation, PricedField, PricedFieldKind, PricedFields, parse_tier,
 };
 use crate::openai::scan::{ScannedFields, non_null};
 
@@ -262,7 +262,7 @@ fn tier_kind(word: &str) -> PricedFieldKind {
     if word == "auto" {
         PricedFieldKind::AutoTier
     } else {
-        tier::parse_tier(word).map_or(PricedFieldKind::Unpriced, PricedFieldKind::Tier)
+        parse_tier(word).map_or(PricedFieldKind::Unpriced, PricedFieldKind::Tier)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::anthropic::usage::UsageReports;
 use crate::canon::{ChatEvent, ReportedUsage, UsageTracker};
 use crate::gemini;
 use crate::openai::{BadResponseError, StreamReadError};
-use crate::priced_fields::tier;
+use crate::priced_fields::parse_served_tier;
 use crate::progress::is_filled;
 use crate::usage::{ToolTally, UsageCounts};
 
@@ -255,7 +255,7 @@ impl ResponseTracker {
             output.iter().for_each(|item| add_item(&mut self.tools, item));
         }
         let usage = response.get("usage").and_then(|usage| UsageCounts::read(&usage.to_text()).usage());
-        let service_tier = tier::parse_served_tier(response.text("service_tier"));
+        let service_tier = parse_served_tier(response.text("service_tier"));
         self.report(usage.map(|usage| ReportedUsage { service_tier, ..usage }));
         self.check_error(response, &[], has_error(response))?;
         match response.text("status") {

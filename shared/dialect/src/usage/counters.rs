@@ -6,7 +6,7 @@ use base::{HostedTool, NanoUsd, ServiceTier, ToolUses};
 
 use super::{MAX_PLAUSIBLE_TOKENS, for_each_value};
 use crate::canon::ReportedUsage;
-use crate::priced_fields::tier;
+use crate::priced_fields::parse_served_tier;
 
 /// Exclusive bound on a reported cost: $10,000.
 const MAX_PLAUSIBLE_COST: NanoUsd = NanoUsd(10_000_000_000_000);
@@ -132,7 +132,7 @@ impl UsageCounts {
                 self.cost = self.cost.max(count.map(|ticks| NanoUsd(ticks.div_ceil(10))));
             }
             ("cost_details", "upstream_inference_cost") => self.upstream_cost = dollars(value),
-            ("", "service_tier") => self.service_tier = tier::parse_served_tier(value.trim_matches('"')),
+            ("", "service_tier") => self.service_tier = parse_served_tier(value.trim_matches('"')),
             // No rate of a price is for these seconds, so the counter stays unknown.
             ("", "prompt_audio_seconds") => {
                 self.has_audio_seconds = true;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use json::{IndexedJson, RawObject};
-use wire::catalog::policy::provider_tools::ProviderTool;
+use wire::catalog::policy::ProviderTool;
 
 use super::provider_tools;
 

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use json::IndexedJson;
 use json::index::{JsonKind, Value};
-use wire::catalog::policy::provider_tools::ProviderTool;
+use wire::catalog::policy::ProviderTool;
 
 /// No API nests tools deeper.
 const MAX_DEPTH: u8 = 12;

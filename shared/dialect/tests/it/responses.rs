@@ -9,7 +9,7 @@ use dialect::progress::EventProgress;
 use dialect::wav::{self, Recording};
 use dialect::{ClientApi, estimated, vectors};
 use serde::de::IgnoredAny;
-use wire::catalog::policy::prefill::PrefillStyle;
+use wire::catalog::policy::PrefillStyle;
 use wire::catalog::schema::{SampleFormat, WavSpec};
 use wire::catalog::{Dialect, Operation};
 

@@ -17,8 +17,7 @@ use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
 use super::lanes::LaneSlot;
-use super::shares::{Claim, split_usage};
-use super::{BatchMember, BatchPart, BatchReply};
+use super::{BatchMember, BatchPart, BatchReply, Claim, split_usage};
 use crate::{CallError, Egress, Payload, UpstreamResponse};
 
 /// Runs a batch until it has a result or none of its calls waits for one.

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use base::base64;
-use base::{Code, Mono};
+use base::{Code, Mono, base64};
 use bytes::Bytes;
 use dialect::history::RefusalText;
 use http::{Response, StatusCode};

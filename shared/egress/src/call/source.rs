@@ -17,7 +17,7 @@ use tokio::time::Sleep;
 use upstream::UpstreamFault;
 use wire::call::CallHead;
 use wire::catalog::Transport;
-use wire::catalog::policy::overrides::ShortenedTimeouts;
+use wire::catalog::policy::ShortenedTimeouts;
 
 use crate::capture::ExchangeRecorder;
 use crate::pool::connections::KeepAliveOptions;

@@ -6,8 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use base::base64;
-use base::{Code, Mono, Name};
+use base::{Code, Mono, Name, base64};
 use http::{HeaderMap, Request};
 use memchr::memmem;
 use runtime::{Host, Lock};

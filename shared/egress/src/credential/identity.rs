@@ -16,8 +16,7 @@ use http::header::CONTENT_TYPE;
 use http::{Request, request};
 use runtime::{Environment, OpenMode};
 use signing::identity::{error_code, is_model_api};
-use wire::catalog::CloudIdentity;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::{CloudIdentity, ProxyChoice};
 
 use super::token::{AccessTokenError, MAX_RESPONSE_BYTES, TokenClient};
 use crate::Origin;

@@ -10,8 +10,7 @@ use signing::oauth2::{self, TokenRequest};
 use signing::{CredentialFormatError, jwt};
 use tokio::sync::Mutex;
 use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault};
-use wire::catalog::Auth;
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::{Auth, ProxyChoice};
 
 use super::{CredentialInner, identity};
 use crate::{HttpClient, UpstreamTls};

@@ -7,18 +7,16 @@
 //! tenants leave, so some budget always remains. Its first body may use all that is free. The budget also works for
 //! units other than bytes.
 
-mod text;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fmt, mem};
 
 use base::TenantName;
 use bytes::Bytes;
 use runtime::Lock;
 
 use super::spare::{MIN_SPARE_BYTES, SpareBuffers, reusable_capacity};
-pub use text::TextBuffer;
 
 /// Bodies up to this size may use the reserve. Most requests are smaller.
 const SMALL_BODY_BYTES: usize = 64 * 1024;
@@ -111,6 +109,17 @@ impl MemoryBudget {
     pub fn buffer(&self) -> BodyBuffer {
         let reservation = MemoryReservation { budget: self.clone(), bytes: 0 };
         BodyBuffer { reservation, first: Bytes::new(), joined: Vec::new(), announced: usize::MAX }
+    }
+
+    /// Creates an empty buffer for `len` bytes of text.
+    ///
+    /// # Errors
+    /// [`MemoryFullError`] if they do not fit.
+    pub fn text_buffer(&self, len: usize) -> Result<TextBuffer, MemoryFullError> {
+        let mut reservation = self.reserve(len)?.reservation;
+        let spare = reservation.take_spare(len).and_then(|empty| String::from_utf8(empty).ok());
+        let text = spare.unwrap_or_else(|| String::with_capacity(reusable_capacity(len)));
+        Ok(TextBuffer { reservation, text })
     }
 }
 
@@ -250,7 +259,7 @@ impl BodyBuffer {
             let capacity = if reserved == self.announced { reusable_capacity(reserved) } else { reserved };
             self.joined.reserve_exact(capacity - self.joined.len());
             if self.joined.is_empty() {
-                self.joined.extend_from_slice(&std::mem::take(&mut self.first));
+                self.joined.extend_from_slice(&mem::take(&mut self.first));
             }
         }
         // A body that is longer than announced may still fit its buffer.
@@ -265,7 +274,7 @@ impl BodyBuffer {
             return false;
         }
         let Some(mut buffer) = self.reservation.take_spare(self.announced) else { return false };
-        buffer.extend_from_slice(&std::mem::take(&mut self.first));
+        buffer.extend_from_slice(&mem::take(&mut self.first));
         buffer.extend_from_slice(&self.joined);
         self.joined = buffer;
         true
@@ -290,14 +299,50 @@ impl Drop for ReservedBytes {
     fn drop(&mut self) {
         let BodyBuffer { reservation, joined, announced, .. } = &mut self.0;
         if joined.len() == *announced {
-            reservation.keep_spare(std::mem::take(joined));
+            reservation.keep_spare(mem::take(joined));
         }
+    }
+}
+
+/// A text of a known length that is charged to a budget until it is dropped. `Debug` shows only its length. It holds a
+/// `String`, so that readers need not validate its UTF-8.
+pub struct TextBuffer {
+    reservation: MemoryReservation,
+    text: String,
+}
+
+impl fmt::Write for TextBuffer {
+    fn write_str(&mut self, more: &str) -> fmt::Result {
+        self.reservation.grow_to(self.text.len() + more.len()).map_err(|MemoryFullError| fmt::Error)?;
+        self.text.push_str(more);
+        Ok(())
+    }
+}
+
+impl AsRef<str> for TextBuffer {
+    fn as_ref(&self) -> &str {
+        &self.text
+    }
+}
+
+impl Drop for TextBuffer {
+    fn drop(&mut self) {
+        self.reservation.keep_spare(mem::take(&mut self.text).into_bytes());
+    }
+}
+
+impl fmt::Debug for TextBuffer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "TextBuffer({} bytes)", self.text.len())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fmt::Write as _;
+
     use super::*;
+    use crate::MemoryBudget;
 
     const MIB: usize = 1024 * 1024;
 
@@ -408,5 +453,17 @@ mod tests {
         assert!(room.used() <= MIB);
         drop((announced, growing, small));
         assert_eq!(room.used(), 0);
+    }
+
+    #[test]
+    fn a_text_is_charged_and_leaves_its_buffer_to_a_longer_one() {
+        let budget = MemoryBudget::new(64 << 20);
+        assert!(budget.text_buffer(64 << 20).is_err());
+        let mut first = budget.text_buffer(500_000).unwrap();
+        first.write_str(&"x".repeat(500_000)).unwrap();
+        assert_eq!(budget.used(), 500_000);
+        drop(first);
+        let second = budget.text_buffer(520_000).unwrap();
+        assert_eq!((second.text.len(), budget.used()), (0, 512 << 10));
     }
 }

@@ -2,8 +2,7 @@
 
 use futures_util::future::join_all;
 use runtime::Environment;
-use wire::catalog::network::ProxyChoice;
-use wire::catalog::{CloudIdentity, Sigv4};
+use wire::catalog::{CloudIdentity, ProxyChoice, Sigv4};
 
 use super::network::MemoryNetwork;
 use super::*;

@@ -1,12 +1,11 @@
 //! An in-memory network with scripted servers.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures_util::FutureExt as _;
 use runtime::{BoxFuture, ByteStream, Host, HostNetwork, HostParts, Lock, StreamListener};

@@ -5,8 +5,7 @@ use std::net::Ipv4Addr;
 use runtime::{ByteStream, Environment, Lock};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio_rustls::TlsAcceptor;
-use wire::catalog::network::ProxyChoice;
-use wire::catalog::{ClientAuth, Oauth2};
+use wire::catalog::{ClientAuth, Oauth2, ProxyChoice};
 
 use super::network::{MemoryNetwork, PRIVATE_NAME};
 use super::*;

@@ -2,23 +2,20 @@
 //!
 //! It applies the proxy, the trusted CAs, a timeout and a size limit. It buffers the response and follows no redirect.
 
-pub(crate) mod error;
-mod internal;
-pub(crate) mod pool;
-
-use std::fmt;
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, HOST, USER_AGENT};
-use http::{HeaderName, HeaderValue, Method, Request, Response};
-use runtime::Host;
-use wire::catalog::network::ProxyChoice;
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use runtime::{Host, Lock};
+use wire::catalog::ProxyChoice;
 
-use self::error::{FetchError, FetchErrorKind};
-use self::pool::FetchPool;
+use super::connection::Http1Connection;
+use super::http2::Http2Connection;
 use crate::transport::connection::UpstreamConnection;
 use crate::transport::dial::{self, DialError};
 use crate::transport::http2::Http2Options;
@@ -28,6 +25,12 @@ use crate::{Egress, Origin, ProxyError, UpstreamTls};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_MAX_BYTES: usize = 1024 * 1024;
 const AGENT: &str = concat!("portolan/", env!("CARGO_PKG_VERSION"));
+/// Behind a proxy, the resolver may never answer for a public name.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most idle connections of a [`FetchPool`].
+const MAX_IDLE: usize = 256;
+/// Applies if the server announces no idle timeout.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts auxiliary HTTP calls. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -232,7 +235,7 @@ impl Sender<'_> {
                 *origin = direct;
                 return Some(connection);
             }
-            if internal::is_internal(host, origin).await {
+            if is_internal(host, origin).await {
                 *origin = direct;
             }
         }
@@ -324,5 +327,138 @@ impl Sender<'_> {
             }
         }
         Ok(Response::from_parts(head, buffer.freeze()))
+    }
+}
+
+/// Whether the server has a cluster-local name or a private address.
+async fn is_internal(host: &Host, origin: &Origin) -> bool {
+    let name = origin.host().trim_end_matches('.').to_ascii_lowercase();
+    if let Ok(address) = name.parse::<IpAddr>() {
+        return is_private(address);
+    }
+    // These names stop resolving while their containers are down.
+    if matches!(name.rsplit_once('.'), None | Some((_, "svc"))) || name.contains(".svc.cluster.") {
+        return true;
+    }
+    let lookup = host.timeout(LOOKUP_TIMEOUT, Box::pin(host.lookup(origin.host(), origin.port())));
+    let Ok(Ok(addresses)) = lookup.await else { return false };
+    addresses.iter().any(|address| address.ip().is_loopback() || is_private(address.ip()))
+}
+
+/// The ranges of RFC 1918, RFC 6598 and RFC 4193.
+fn is_private(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.is_private() || matches!(address.octets(), [100, 64..=127, ..]),
+        IpAddr::V6(address) => address.is_unique_local(),
+    }
+}
+
+/// A failed call. Its message names the server and any proxy, but no path or header, which may be secret.
+#[derive(Debug)]
+pub struct FetchError {
+    /// Empty if the URL is invalid.
+    server: String,
+    /// The cause.
+    pub kind: FetchErrorKind,
+}
+
+/// The cause of a [`FetchError`].
+#[derive(Debug, thiserror::Error)]
+pub enum FetchErrorKind {
+    /// The TCP connection failed.
+    #[error("cannot connect: {0}")]
+    Connect(#[source] io::Error),
+    /// The proxy is misconfigured or unreachable, or it refused the call.
+    #[error("{0}")]
+    Proxy(#[from] ProxyError),
+    /// The server does not speak TLS, or its certificate is not trusted.
+    #[error("TLS handshake failed: {0}")]
+    Tls(#[source] io::Error),
+    /// The response was not complete within this time.
+    #[error("no response within {} s", .0.as_secs_f64())]
+    Timeout(Duration),
+    /// The connection closed early, or the response was not HTTP.
+    #[error("the connection closed before the response was complete")]
+    Broken,
+    /// The response exceeds the size limit.
+    #[error("the response has more than {0} bytes")]
+    TooLong(usize),
+    /// The caller required a success.
+    #[error("HTTP {}", .0.as_u16())]
+    Status(StatusCode),
+    /// This part of the request cannot be sent.
+    #[error("{0} is not valid")]
+    Invalid(&'static str),
+}
+
+impl fmt::Display for FetchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.server.is_empty() { "" } else { ": " };
+        write!(f, "{}{separator}{}", self.server, self.kind)
+    }
+}
+
+impl std::error::Error for FetchError {}
+
+impl From<DialError> for FetchErrorKind {
+    fn from(error: DialError) -> Self {
+        match error {
+            DialError::Connect(error) => Self::Connect(error),
+            DialError::Tls(error) => Self::Tls(error),
+            DialError::Proxy(error) => Self::Proxy(error),
+        }
+    }
+}
+
+/// Idle connections to a few servers, most recently used last. Each carries one request at a time.
+#[derive(Default)]
+pub struct FetchPool(Lock<Vec<(Origin, IdleConnection)>>);
+
+/// A connection between two requests.
+enum IdleConnection {
+    Http1(Box<Http1Connection>),
+    Http2(Http2Connection),
+}
+
+impl FetchPool {
+    fn take(&self, host: &Host, origin: &Origin) -> Option<UpstreamConnection> {
+        let now = host.now();
+        let mut idle = self.0.lock();
+        loop {
+            let newest = idle.iter().rposition(|(server, _connection)| server == origin)?;
+            let usable = match idle.remove(newest).1 {
+                IdleConnection::Http1(mut one) => {
+                    one.is_usable(now, IDLE_TIMEOUT).then_some(UpstreamConnection::Http1(one))
+                }
+                IdleConnection::Http2(one) => {
+                    one.is_usable(now, IDLE_TIMEOUT).then(|| UpstreamConnection::Http2(one.stream()))
+                }
+            };
+            if usable.is_some() {
+                return usable;
+            }
+        }
+    }
+
+    fn put(&self, host: &Host, origin: &Origin, connection: UpstreamConnection) {
+        let multiplexed = match &connection {
+            UpstreamConnection::Http2(stream) => Some(IdleConnection::Http2(stream.connection.clone())),
+            UpstreamConnection::Http1(_) => None,
+        };
+        let Some(connection) = connection.release(host.now()).map(IdleConnection::Http1).or(multiplexed)
+        else {
+            return;
+        };
+        let mut idle = self.0.lock();
+        if idle.len() >= MAX_IDLE {
+            idle.remove(0);
+        }
+        idle.push((origin.clone(), connection));
+    }
+}
+
+impl fmt::Debug for FetchPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "FetchPool({})", self.0.lock().len())
     }
 }

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use http::HeaderValue;
 use http::uri::{Authority, Scheme, Uri};
-use wire::catalog::network::ProxyChoice;
-use wire::catalog::{Model, Replica, Transport};
+use wire::catalog::{Model, ProxyChoice, Replica, Transport};
 
 /// The base URL of an upstream's API: scheme, host, port and an optional path prefix. A parsed URL is reached
 /// through the proxy that the environment selects.

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, Uri};
 use hyper_util::client::proxy::matcher::Matcher;
 use runtime::{ByteStream, Environment};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use wire::catalog::network::ProxyChoice;
+use wire::catalog::ProxyChoice;
 
 use crate::Origin;
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use json::escape::{encoded_len, unescape_json};
 
-use super::scalar::{LITERALS, is_number_char};
+use super::{LITERALS, is_number_char};
 use crate::limits::MAX_JSON_NUMBER_BYTES;
 use crate::matcher::Input;
 use crate::scanner::{Output, Scanner};

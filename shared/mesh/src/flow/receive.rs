@@ -11,8 +11,7 @@ use bytes::Bytes;
 use quinn::RecvStream;
 use runtime::Lock;
 
-use super::reorder::ReorderBuffer;
-use super::{BASE_WINDOW, FlowControl, GRANT_INTERVAL, MAX_WINDOW, WINDOW_BUDGET};
+use super::{BASE_WINDOW, FlowControl, GRANT_INTERVAL, MAX_WINDOW, ReorderBuffer, WINDOW_BUDGET};
 use crate::MeshError;
 use crate::transport::PROTOCOL;
 

@@ -2,11 +2,10 @@
 //!
 //! On macOS, `fsync` leaves data in the drive's cache. Sync only through the standard library, which uses `F_FULLFSYNC` there.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use base::disk::DiskSpace;
 use bytes::Bytes;

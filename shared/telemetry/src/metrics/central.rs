@@ -5,14 +5,11 @@ use std::time::Duration;
 
 use base::{Amount, Name, WallMs};
 
-use super::disk::DiskMetrics;
-use super::link::LinkMetrics;
-use super::shared_limits::SharedLimitMetrics;
 use super::{
-    AcmeMetrics, AuditMetrics, CertificateMetrics, Counter, EPOCH, EventMetrics, FloatGauge, Gauge,
-    Histogram, IssuerMetrics, KeyMetrics, LINK_RTT_SECONDS, MetricsExporter, NODE_CERTIFICATE_EXPIRY,
-    PlanMetrics, RecallMetrics, SECONDS, TraceMetrics, VaultMetrics, VerificationMetrics, metrics, signed,
-    unix_seconds,
+    AcmeMetrics, AuditMetrics, CertificateMetrics, Counter, DiskMetrics, EPOCH, EventMetrics, FloatGauge,
+    Gauge, Histogram, IssuerMetrics, KeyMetrics, LINK_RTT_SECONDS, LinkMetrics, MetricsExporter,
+    NODE_CERTIFICATE_EXPIRY, PlanMetrics, RecallMetrics, SECONDS, SharedLimitMetrics, TraceMetrics,
+    VaultMetrics, VerificationMetrics, metrics, signed, unix_seconds,
 };
 
 metrics! {

@@ -46,7 +46,7 @@ macro_rules! metrics {
         }
 
         impl $group {
-            pub(super) fn register(&self, registry: &mut $crate::metrics::declare::MetricRegistry) {
+            pub(in crate::metrics) fn register(&self, registry: &mut $crate::metrics::declare::MetricRegistry) {
                 $(metrics!(@register registry, self.$field, [$($($label)+)?] $($name, $help)?);)*
             }
         }

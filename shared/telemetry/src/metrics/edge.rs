@@ -7,16 +7,14 @@ use base::{Amount, Code, ModelName, Name, NanoUsd, Priority, TenantName, Tokens}
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
-use super::disk::DiskMetrics;
-use super::link::LinkMetrics;
 use super::queue::BATCH_SIZES;
-use super::shared_limits::SharedLimitMetrics;
 use super::{
-    AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, EPOCH, FloatGauge, Gauge,
-    GeoMetrics, GuardrailMetrics, Histogram, KeyMetrics, LINK_RTT_SECONDS, McpMetrics, MetricsExporter,
-    NODE_CERTIFICATE_EXPIRY, PromptCacheMetrics, ProviderFamilies, QualityFamilies, QueueMetrics,
-    RecallMetrics, ReuseMetrics, RolloutMetrics, RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics,
-    StoreMetrics, TraceMetrics, UnknownUsageMetrics, metrics, signed,
+    AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, DiskMetrics, EPOCH,
+    FloatGauge, Gauge, GeoMetrics, GuardrailMetrics, Histogram, KeyMetrics, LINK_RTT_SECONDS, LinkMetrics,
+    McpMetrics, MetricsExporter, NODE_CERTIFICATE_EXPIRY, PromptCacheMetrics, ProviderFamilies,
+    QualityFamilies, QueueMetrics, RecallMetrics, ReuseMetrics, RolloutMetrics, RuleMetrics, SECONDS,
+    ShadowMetrics, SharedLimitMetrics, SteeringMetrics, StoreMetrics, TraceMetrics, UnknownUsageMetrics,
+    metrics, signed,
 };
 
 /// Buckets around 1. A mean outside 0.85 to 1.15 is reported as deviating.

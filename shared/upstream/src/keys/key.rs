@@ -6,11 +6,9 @@ use base::{ModelName, Mono};
 
 use super::denials::Denials;
 use super::models::{KeyModelState, ModelStates, QuotaWindow};
-use super::pause::Pause;
-use super::state::CredentialState;
 use super::{
-    CooldownCause, KeyBlock, KeyBlockReason, KeyModelStatus, KeyRequest, KeySettings, KeyStatus, KeyTicket,
-    MAX_QUOTA_WAIT,
+    CooldownCause, CredentialState, KeyBlock, KeyBlockReason, KeyModelStatus, KeyRequest, KeySettings,
+    KeyStatus, KeyTicket, MAX_QUOTA_WAIT, Pause,
 };
 use crate::limits::{ReplenishedAt, UpstreamRates};
 use crate::{HealthSignal, ProviderQuota};

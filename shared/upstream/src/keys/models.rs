@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use base::{ModelName, Mono};
 
 use super::denials::Denials;
-use super::pause::Pause;
-use super::state::CredentialState;
+use super::{CredentialState, Pause};
 use crate::{ProviderQuota, QuotaRemainder};
 
 /// Maximum models tracked per key. The names come from the configuration, which seldom has this many.

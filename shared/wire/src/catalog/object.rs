@@ -7,11 +7,10 @@ use base::{IdError, ModelName, Name, Only, RegionName, TenantName};
 use serde::{Deserialize, Serialize};
 
 use super::diff::Changes;
-use super::dns::ManagedZone;
 use super::integration::Integration;
 use super::{
-    App, Budget, Catalog, Guardrail, Issuer, Key, Model, ModelGroup, Owner, Prompt, Provider, Region,
-    RoleBinding, Route, Tenant,
+    App, Budget, Catalog, Guardrail, Issuer, Key, ManagedZone, Model, ModelGroup, Owner, Prompt, Provider,
+    Region, RoleBinding, Route, Tenant,
 };
 
 /// Each row has the variant, the kind's name, its map in [`Catalog`], the fields that key the map, and its format level.

@@ -166,8 +166,8 @@ fn acknowledgements_of_blocks() {
 
 #[test]
 fn choices_of_level_3() {
+    use wire::catalog::policy::ProviderTool::{Mcp, Web};
     use wire::catalog::policy::discovery::DnsRecords::{A, Aaaa, Ip, Srv};
-    use wire::catalog::policy::provider_tools::ProviderTool::{Mcp, Web};
     use wire::catalog::policy::rule::RuleException::{Canaries, LastResort, NextRule, Shadow, Substitutes};
 
     let exceptions = [NextRule, LastResort, Substitutes, Canaries, Shadow];

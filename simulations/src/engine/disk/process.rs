@@ -1,11 +1,10 @@
 //! One process's handle to a disk. After the process ends, its operations have no effect and never complete.
 
-use std::fmt;
 use std::future::pending;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use base::disk::DiskSpace;
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Checks the settings that send a call a second time: `continuation` and `shadow`.
 
-use wire::catalog::policy::shadow::ShadowTraffic;
+use wire::catalog::policy::ShadowTraffic;
 use wire::catalog::{Budget, BudgetMode, BudgetScope, Model, ObjectId, Operation};
 
 use super::Checker;

@@ -2,8 +2,8 @@
 
 use base::ModelName;
 use mcp::ServerName;
+use wire::catalog::policy::VerificationPolicy;
 use wire::catalog::policy::mcp::McpTokenUse;
-use wire::catalog::policy::verification::VerificationPolicy;
 use wire::catalog::{Auth, Dialect, Model, ObjectId, Operation, Route, Tenant};
 
 use super::Checker;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::{Epoch, KeyHash};
 use central_core::access::{Grants, Principal, WiderAccess};
 use central_core::{Command, CommandRejection, CommandReply};
-use wire::catalog::policy::certificates::CertificateTrust;
+use wire::catalog::policy::CertificateTrust;
 use wire::catalog::{AdminRole, App, CatalogObject, Change, Issuer, Key, Limits, ObjectId, RoleBinding};
 
 use super::{Log, base_objects, key, tenant};

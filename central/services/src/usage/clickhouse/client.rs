@@ -6,10 +6,9 @@ use egress::UpstreamTls;
 use runtime::Host;
 use usage_store::ExportBatch;
 
-use super::ClickHouseConfig;
 use super::migrations::{MigrationAttempts, Schema, SchemaState};
-use super::row;
 use super::server::{ClickHouseError, ClickHouseServer, MAX_MESSAGE_CHARS};
+use super::{ClickHouseConfig, row};
 
 /// Maximum size of a response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;

@@ -4,28 +4,28 @@
 //! A step inserts totals, then receipts, and then commits its position. The next leader repeats an unfinished step.
 //! Under a backlog, the receipts of the next step are read meanwhile.
 
-mod history;
 mod inbox;
-mod redelivered;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Backoff, Mono};
+use base::{Backoff, Mono, Revision};
 use central_consensus::Consensus;
 use central_core::ReplicatedState;
 use central_core::usage_store::{
     PublishedStep, StagedRange, StorePhase, StoreProgress, UsageStoreCommand, UsageStoreState, key_totals,
 };
 use usage_store::{
-    Dimensions, ExportBatch, ExportLimits, HOUR_MS, PositionedReceipt, ReceiptTotal, RevisionRange,
+    BackfillPage, Dimensions, ExportBatch, ExportLimits, HOUR_MS, PositionedReceipt, ReceiptTotal,
+    RevisionRange,
 };
+use wire::ledger::Receipt;
 
-use super::rows::{dimension_columns, put_receipt};
+use super::rows::{dimension_columns, put_receipt, read_encoded};
 use super::schema::Table;
 use super::totals::{TotalCache, TotalUpdates};
-use super::{ClickHouseStore, ReadScope, Tables};
+use super::{ClickHouseStore, ReadScope, Tables, sql};
 use crate::usage::clickhouse::migrations::MigrationAttempts;
 use crate::usage::{UsageError, UsageService};
 
@@ -40,6 +40,12 @@ const STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which an idle node looks for work.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(250), cap: Duration::from_secs(5) };
+/// Requests per lookup. ClickHouse parses at most 256 KiB of a query.
+const REQUESTS_PER_LOOKUP: usize = 4_000;
+/// The most that the time of a receipt can be ahead of the mesh's.
+const CLOCK_MARGIN_S: u64 = 60;
+/// A history of at most this many receipts is copied unasked. A larger one loads the leader, so an operator picks the time.
+const SMALL_HISTORY: u64 = 10_000;
 
 /// Publishes receipts while this node leads.
 pub(super) struct Publisher {
@@ -220,6 +226,71 @@ impl Publisher {
     async fn commit(&self, command: UsageStoreCommand) -> Result<(), UsageError> {
         commit(&self.consensus, command).await
     }
+
+    /// Takes the next step towards [`StorePhase::Migrating`].
+    async fn prepare(&mut self, progress: &StoreProgress) -> Result<Duration, UsageError> {
+        if progress.phase == StorePhase::Requested {
+            self.store.claim(progress.owner).await?;
+            let history = self.count_history(u64::MAX).await?;
+            self.commit(UsageStoreCommand::Begin { history }).await?;
+            tracing::info!(receipts = history, "copying usage to ClickHouse");
+            return Ok(Duration::ZERO);
+        }
+        if self.awaits_request {
+            return Ok(STEP_INTERVAL);
+        }
+        self.awaits_request = self.count_history(SMALL_HISTORY + 1).await? > SMALL_HISTORY;
+        if self.awaits_request {
+            tracing::warn!("usage stays in the embedded store until you run `portolan usage store migrate`");
+        } else {
+            self.commit(UsageStoreCommand::Request { owner: self.store.host.random_u64() }).await?;
+        }
+        Ok(Duration::ZERO)
+    }
+
+    async fn count_history(&self, max: u64) -> Result<u64, UsageError> {
+        self.usage.query(&self.consensus, true, move |view| view.count_after(0, max)).await
+    }
+
+    /// Each total is written once and whole, so a copy that starts again, even from another member's store, is harmless.
+    async fn copy_pruned_totals(
+        &self,
+        tables: Tables<'_>,
+        progress: &StoreProgress,
+    ) -> Result<(), UsageError> {
+        let era = progress.first_era;
+        let after = progress.published;
+        let mut updates = TotalUpdates::default();
+        let mut cursor = None;
+        loop {
+            let start = RevisionRange::new(Revision(0), Revision(1));
+            let page = self.usage.copy_page(start, cursor).await?;
+            let BackfillPage::Hours { pruned, first, rows, next, .. } = page else { return Ok(()) };
+            if first {
+                updates = TotalUpdates::default();
+            }
+            let upto = usage_store::last_position(pruned);
+            let encoding = tables.compute(move || {
+                for row in &rows {
+                    updates.add(era, row.hour.unsigned_abs(), &row.dimensions, &[(upto, row.total)]);
+                }
+                let unfinished = rows
+                    .last()
+                    .filter(|_last| next.is_some())
+                    .map_or(u64::MAX, |last| last.hour.unsigned_abs());
+                Ok((updates.take_rows_before(unfinished), updates))
+            });
+            let (complete, unfinished) = encoding.await?;
+            tables.insert(Table::Totals, &complete).await?;
+            (updates, cursor) = (unfinished, next);
+            if next.is_none() {
+                let is_caught_up = self.consensus.read(|state| state.usage_store().progress.head == upto);
+                self.commit(UsageStoreCommand::Pruned { upto }).await?;
+                let step = PublishedStep { after, upto, is_caught_up, ..PublishedStep::default() };
+                return self.commit(UsageStoreCommand::Published(step)).await;
+            }
+        }
+    }
 }
 
 /// The staged ranges of a step that follows the position `after`.
@@ -277,5 +348,43 @@ impl Tables<'_> {
         let cache = self.update_totals(updates, cache).await?;
         self.insert(Table::Receipts, &rows).await?;
         Ok(cache)
+    }
+
+    /// Leaves out the receipts that an earlier era has published. Only those from before their era need a lookup. After a
+    /// restore, an edge delivers again what was never acknowledged: the log does not know those receipts, but the tables
+    /// do.
+    async fn without_redelivered(
+        &self,
+        scope: &ReadScope,
+        mut receipts: Vec<PositionedReceipt>,
+    ) -> Result<Vec<PositionedReceipt>, UsageError> {
+        let predates_era = |one: &&PositionedReceipt| {
+            let era = scope.era_of(one.place);
+            era > scope.progress.first_era
+                && one.receipt.at.as_millis() / 1_000 <= u64::from(era.0) + CLOCK_MARGIN_S
+        };
+        let candidates: Vec<&Receipt> =
+            receipts.iter().filter(predates_era).map(|one| &one.receipt).collect();
+        let mut published: BTreeMap<_, Vec<(u64, Receipt)>> = BTreeMap::new();
+        for some in candidates.chunks(REQUESTS_PER_LOOKUP) {
+            let hours: BTreeSet<u64> = some.iter().map(|one| one.at.as_millis() / HOUR_MS).collect();
+            let query = format!(
+                "SELECT era, receipt FROM {} WHERE hour IN ({}) AND request IN ({})",
+                self.name(Table::Receipts),
+                sql::list(hours.iter().map(u64::to_string)),
+                sql::list(some.iter().map(|one| format!("'{}'", one.request))),
+            );
+            let mut rows = self.select(query).await?;
+            while rows.has_more() {
+                let era = rows.number()?;
+                let receipt = read_encoded(&mut rows)?;
+                published.entry(receipt.request).or_default().push((era, receipt));
+            }
+        }
+        receipts.retain(|one| {
+            let mut copies = published.get(&one.receipt.request).into_iter().flatten();
+            !copies.any(|(era, copy)| *era < u64::from(scope.era_of(one.place).0) && *copy == one.receipt)
+        });
+        Ok(receipts)
     }
 }

@@ -10,11 +10,10 @@ use base::{Era, GenerationCache};
 use ring::digest;
 use usage_store::{Dimensions, ReceiptTotal};
 
-use super::Tables;
 use super::row_binary::{malformed, put_bytes, put_date, put_number};
 use super::rows::{HOURS_PER_DAY, SUMS, dimension_columns, is_in_summary, put_total, read_total};
 use super::schema::Table;
-use super::sql;
+use super::{Tables, sql};
 use crate::usage::UsageError;
 
 /// Maximum number of totals that the leader remembers: about 30 MB.

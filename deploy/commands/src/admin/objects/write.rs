@@ -9,8 +9,8 @@ use settings::{SettingError, escape_controls};
 use wire::catalog::{ObjectId, ObjectKind};
 
 use super::{
-    all, cell, existing_name, fetch, fields, finish, lists, parse_id, providers, resolve_name, tenants,
-    usage_error,
+    all, cell, existing_name, fetch, fields, finish, has_any, merge_lists, parse_id, providers, resolve_name,
+    tenants, usage_error,
 };
 use crate::admin::{edit, guardrails, mcp, placement};
 use crate::args::objects::{FlagEffect, Noun, WriteArgs};
@@ -99,9 +99,9 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
         && !cell(&fetch(admin, kind, &name).await?, fields::PLACEMENT).is_empty();
     let mut fields = fields::of_flags(kind, options, was_placed)?;
     let mut base = given.base.map(Epoch);
-    if !options.is_new && lists::has_any(&fields) {
+    if !options.is_new && has_any(&fields) {
         base = base.or(Some(current_epoch(admin).await?));
-        lists::merge(&mut fields, &fetch(admin, kind, &name).await?);
+        merge_lists(&mut fields, &fetch(admin, kind, &name).await?);
     }
     let needs_files = |effect| matches!(effect, FlagEffect::Credential(_) | FlagEffect::ApplyTo(_));
     if !options.is_new && !options.flags.iter().any(|(flag, _values)| needs_files(flag.effect)) {
@@ -183,7 +183,7 @@ async fn checked_name(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -> 
             Ok(options.name.clone())
         }
         (true, ObjectKind::Model) => {
-            super::servers::warn_if_unlisted(admin, options).await;
+            super::warn_if_unlisted(admin, options).await;
             Ok(options.name.clone())
         }
         (true, _) => Ok(options.name.clone()),

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use edge_pipeline::services::Edge;
 use edge_stages::background::suspension::SuspendedResponse;
 use edge_stages::store::bucket::tenants::SUSPENDED;
-use edge_stages::store::pending::{self, CLAIM, COPIES, PAYER, REQUEST};
 use edge_stages::store::storage::{Precondition, Storage};
+use edge_stages::store::{CLAIM, COPIES, PAYER, REQUEST, parse_key};
 use serde::{Deserialize, Serialize};
 use wire::codec;
 use wire::control::NodeAddr;
@@ -31,7 +31,7 @@ struct Offer {
 
 impl Offer {
     fn may_move(&self, edge: &Edge, from: &RegionName, to: &RegionName) -> bool {
-        let Some((tenant, _saved_at)) = pending::parse_key(&self.key) else { return false };
+        let Some((tenant, _saved_at)) = parse_key(&self.key) else { return false };
         let is_allowed =
             |job: SuspendedResponse| may_move(residency_of_record(edge, &job.request.locator), from, to);
         // A list of copies has no content.

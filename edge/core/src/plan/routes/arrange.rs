@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use base::ModelName;
-use wire::catalog::policy::strategy::{Selection, Strategy};
+use wire::catalog::policy::{Selection, Strategy};
 use wire::catalog::{ModelGroup, RouteStrategy};
 use wire::prompt::chain_name;
 

@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use base::ModelName;
 use wire::catalog::RouteStrategy;
-use wire::catalog::policy::strategy::Selection;
-use wire::catalog::policy::substitutes::{SubstituteWhen, Substitutes};
+use wire::catalog::policy::{Selection, SubstituteWhen, Substitutes};
 
 use super::{ModelCandidate, ResolvedRoute, ResolvedTarget, RouteTable};
 

@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use base::KeyHash;
 use central_core::yaml::{self, SourceFile};
 use wire::catalog::Change;
-use wire::catalog::policy::strategy::Strategy;
-use wire::catalog::policy::substitutes::SubstituteWhen;
+use wire::catalog::policy::{Strategy, SubstituteWhen};
 
 use super::*;
 use crate::strategy::ModelFigures;

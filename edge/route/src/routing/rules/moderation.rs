@@ -30,7 +30,7 @@ impl ModerationRestriction {
         call: &ParsedCall,
         stored: &[Confinement],
     ) -> Option<Self> {
-        let verdicts = super::large::evaluate(router, request, call).await;
+        let verdicts = super::evaluate_large(router, request, call).await;
         let CallRequest { arrival, caller, .. } = request;
         let applied = super::choose(router, arrival, caller, call, None, verdicts.as_deref())
             .and_then(|outcome| outcome.applied);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::{TenantId, WallMs};
 use runtime::Disk;
 use telemetry::rotating::{PartialWrite, RotatingLog, Segment};
-use wire::catalog::policy::content_log::ContentLog;
+use wire::catalog::policy::ContentLog;
 
 /// The limit for all tenants together, because the disk also holds the journal and the receipts.
 const MAX_TOTAL_BYTES: u64 = 4 << 30;

@@ -18,7 +18,7 @@ use wire::stored::ObjectOwner;
 
 use super::retention::{Retention, SIZES, USES};
 use super::{Bucket, Precondition, WINDOW, tenants};
-use crate::store::{copy_of, pending, storage, table};
+use crate::store::{COPIES, MAX_COPIES, copy_of, encode_copies, new_key, storage, table};
 
 /// Records with a turn.
 pub(super) const TURNS: &str = "responses/";
@@ -148,7 +148,7 @@ pub(super) async fn erase(bucket: &Bucket, tenant: &TenantId, is_total: bool) ->
         if is_total || kind == TURNS {
             let listed = bucket.list(&tenants::key(kind, tenant, "")).await?;
             let keys: Vec<_> = listed.into_iter().map(|one| one.key).collect();
-            for part in keys.chunks(pending::MAX_COPIES) {
+            for part in keys.chunks(MAX_COPIES) {
                 if [TURNS, IDS].contains(&kind) {
                     list_copies(bucket, tenant, part).await?;
                 }
@@ -170,8 +170,8 @@ async fn list_copies(bucket: &Bucket, tenant: &TenantId, keys: &[String]) -> io:
         }
     }
     if !copies.is_empty() {
-        let key = pending::new_key(&bucket.node.host, tenant, pending::COPIES);
-        bucket.put(&key, &pending::encode_copies(&copies)?, Precondition::None).await?;
+        let key = new_key(&bucket.node.host, tenant, COPIES);
+        bucket.put(&key, &encode_copies(&copies)?, Precondition::None).await?;
     }
     Ok(())
 }

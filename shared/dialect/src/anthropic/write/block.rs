@@ -4,7 +4,7 @@ use base::base64;
 use json::tree::{Json, object, parse_object};
 use serde_json::{Value, json};
 
-use super::turn::content;
+use super::content;
 use crate::anthropic::escape;
 use crate::anthropic::support::feature_support;
 use crate::canon::{

@@ -9,7 +9,7 @@ use tensors::transcript::{SEGMENT_FIELDS, WORD_FIELDS};
 use wire::catalog::Operation;
 use wire::catalog::policy::inference::TensorMapping;
 
-use super::outputs::bound_json;
+use super::bound_json;
 use crate::canon::ConversionError;
 use crate::kserve::InferMessage;
 use crate::openai::results;

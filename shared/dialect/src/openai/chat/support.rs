@@ -51,7 +51,7 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
             Dropped(NO_EARLIER_REASONING)
         }
         ApiFeature::TopK | ApiFeature::MinP | ApiFeature::RepetitionPenalty => Dropped(NO_PARAMETER),
-        ApiFeature::ServiceTier => Dropped(crate::priced_fields::tier::ONLY_IF_PRICED),
+        ApiFeature::ServiceTier => Dropped(crate::priced_fields::ONLY_IF_PRICED),
         ApiFeature::ThinkingAdaptive => Dropped("the model's default reasoning is used"),
         ApiFeature::Video => {
             Refused("is video, which this model's API does not accept; send frames as images")

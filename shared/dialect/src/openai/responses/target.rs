@@ -40,7 +40,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         ApiFeature::ToolFailed => Changed("the result's text begins with `error: `"),
         ApiFeature::ThinkingBudget => Changed("as the nearest effort level"),
         ApiFeature::ThinkingAdaptive => Dropped("the model's default reasoning is used"),
-        ApiFeature::ServiceTier => Dropped(crate::priced_fields::tier::ONLY_IF_PRICED),
+        ApiFeature::ServiceTier => Dropped(crate::priced_fields::ONLY_IF_PRICED),
         ApiFeature::ThoughtText | ApiFeature::SealedThought => {
             Dropped("only the model's own encrypted reasoning is sent")
         }

@@ -13,19 +13,19 @@ pub struct TenantPolicy {
     /// Whether the tenant consents to copies of its calls as shadow traffic.
     pub allows_shadow: bool,
     /// Replacements, by the name of a model, group or route.
-    pub substitutes: std::collections::BTreeMap<base::ModelName, super::substitutes::Substitutes>,
+    pub substitutes: std::collections::BTreeMap<base::ModelName, super::Substitutes>,
     /// The models that each scenario may use.
-    pub scenarios: super::substitutes::ScenarioModels,
+    pub scenarios: super::ScenarioModels,
     /// The names and patterns that it may request; empty for all that are offered to it.
     pub models: Vec<base::ModelName>,
     /// Present if its keys may authenticate by client certificate.
-    pub certificates: Option<super::certificates::CertificateTrust>,
+    pub certificates: Option<super::CertificateTrust>,
     /// The quota of its apps, keys, budgets and role bindings; `None` for the default.
     pub max_objects: Option<u32>,
     /// The system prompts that are added to its requests, in order.
     pub prompts: Vec<crate::catalog::PromptRef>,
     /// Set if edges log its redacted prompts and completions.
-    pub content_log: Option<std::sync::Arc<super::content_log::ContentLog>>,
+    pub content_log: Option<std::sync::Arc<super::ContentLog>>,
     /// A part of its cache keys, which a purge raises. Central maintains it; files do not contain it.
     pub cache_generation: u64,
     /// See [`TenantId::generation`]. Central assigns it; files do not contain it.
@@ -33,7 +33,7 @@ pub struct TenantPolicy {
     pub generation: u64,
     /// The tools that providers may run for it. If `None`, its residency and MCP list decide.
     #[serde(default, with = "base::Since::<3>")]
-    pub provider_tools: Option<Vec<super::provider_tools::ProviderTool>>,
+    pub provider_tools: Option<Vec<super::ProviderTool>>,
     /// Whether nodes may keep its prompts, and results about them, in memory for later requests.
     #[serde(default, with = "base::Since::<3>")]
     pub retain_prompts: Option<bool>,

@@ -157,7 +157,7 @@ pub(super) fn output(
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
-    call.thinking = super::reasoning::read(body, losses)?;
+    call.thinking = super::read_reasoning(body, losses)?;
     if let Some(mut format) = body.object("response_format")? {
         call.format = self::format(&mut format, losses)?;
         format.finish(losses);

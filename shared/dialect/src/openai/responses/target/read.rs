@@ -10,7 +10,7 @@ use crate::adapter::values::{count, items, text};
 use crate::adapter::{embedded_error, upstream_failure};
 use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason, signature};
 use crate::openai::StreamReadError;
-use crate::priced_fields::tier;
+use crate::priced_fields::parse_served_tier;
 use crate::usage::{ToolTally, UsageCounts};
 
 /// Limits on the number of unfinished items with deltas, and on the length of an item id.
@@ -174,7 +174,7 @@ fn usage(response: &Value) -> Option<ReportedUsage> {
     let mut tools = ToolTally::default();
     items(response, "/output").iter().for_each(|item| tools.add_item(|pointer| text(item, pointer)));
     tools.complete(Some(ReportedUsage {
-        service_tier: tier::parse_served_tier(text(response, "/service_tier")),
+        service_tier: parse_served_tier(text(response, "/service_tier")),
         ..usage
     }))
 }
