@@ -426,7 +426,7 @@ mod tests {
         assert_eq!(body, format!("sk-portolan-{}1{}", "0".repeat(31), "f".repeat(32)));
         assert_eq!(u32::from_str_radix(checksum, 16), Ok(crc32c::crc32c(body.as_bytes())));
         assert_eq!(secret.stored().hint, checksum[4..]);
-        assert_eq!(settings::redact(secret.text()), "***");
+        assert_eq!(redact(secret.text()), "***");
     }
 
     #[test]

@@ -172,7 +172,7 @@ pub fn read_device_code(response: &Value) -> Result<(String, DeviceCode), OAuthE
 
 /// The PKCE challenge of the method `S256` (RFC 7636).
 pub fn code_challenge(verifier: &str) -> String {
-    base64::encode_url(&mesh::join::hash(verifier.as_bytes()).0)
+    base64::encode_url(mesh::join::hash(verifier.as_bytes()).0)
 }
 
 /// A field of a response that is a string and not empty.

@@ -152,5 +152,5 @@ fn rows(report: &Value, by: &str) -> Vec<(String, bool, i64)> {
 }
 
 fn rfc3339(ms: u64) -> String {
-    base::WallMs::from_millis(ms / 1_000 * 1_000).timestamp().to_string()
+    WallMs::from_millis(ms / 1_000 * 1_000).timestamp().to_string()
 }

@@ -17,7 +17,7 @@ use dialect::ClientApi;
 use dialect::canon::ConversionError;
 use dialect::framing::multipart::{MultipartError, MultipartItem, MultipartParser, PartHeader};
 use edge_front::config::Config;
-use edge_front::identity::{self, Caller};
+use edge_front::identity::Caller;
 use edge_front::ingress::idempotency_key::IDEMPOTENCY_KEY;
 use edge_front::ingress::{BodyError, BodyLimits, ContentCoding, RequestBody, headers};
 use edge_front::rejection::Rejection;

@@ -7,7 +7,6 @@ mod merge;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use foldhash::fast::FixedState;
@@ -42,14 +41,17 @@ pub(crate) struct Vocabulary {
     pieces: Regex,
 }
 
+#[expect(clippy::disallowed_types, reason = "it is never iterated, and its seed is fixed")]
+type RankTable<K> = std::collections::HashMap<K, u32, FixedState>;
+
 /// Each token's rank: of two possible merges, that with the lower rank happens first. Callers' texts are looked up and
 /// never inserted, so an unkeyed hash is safe.
 struct Ranks {
     /// Tokens of two bytes, indexed by them.
     pairs: Vec<u32>,
     /// Tokens of 3 to 7 bytes, by [`short_key`].
-    short: HashMap<u64, u32, FixedState>,
-    long: HashMap<&'static [u8], u32, FixedState>,
+    short: RankTable<u64>,
+    long: RankTable<&'static [u8]>,
     /// Bytes in the longest token.
     longest: usize,
 }
@@ -64,8 +66,8 @@ impl Vocabulary {
         let long = lengths.iter().filter(|&&length| length > 7).count();
         let mut ranks = Ranks {
             pairs: vec![NO_TOKEN; 1 << 16],
-            short: HashMap::with_capacity_and_hasher(lengths.len() - long, FixedState::default()),
-            long: HashMap::with_capacity_and_hasher(long, FixedState::default()),
+            short: RankTable::with_capacity_and_hasher(lengths.len() - long, FixedState::default()),
+            long: RankTable::with_capacity_and_hasher(long, FixedState::default()),
             longest: usize::from(*lengths.iter().max()?),
         };
         for (rank, &length) in (0..).zip(lengths) {

@@ -79,5 +79,5 @@ pub(crate) fn webhook(root: &str, address: &str) -> String {
 
 /// The text of [`WEBHOOK_SECRET`].
 pub(crate) fn webhook_secret() -> String {
-    format!("whsec_{}\n", base64::encode(&WEBHOOK_KEY))
+    format!("whsec_{}\n", base64::encode(WEBHOOK_KEY))
 }

@@ -195,7 +195,8 @@ impl SpendView {
         }
         // A gap in the period before shows in `missing_entries`, and refuses nothing.
         let reporter = Reporter { partial: true, ..reporter };
-        let (hours, found) = try_join(reporter.rows(Self::hourly(&query)), reporter.rows(query)).await?;
+        let (hours, found) =
+            Box::pin(try_join(reporter.rows(Self::hourly(&query)), reporter.rows(query))).await?;
         Ok(found.kept_from.is_none().then_some((found.rows, hours.rows)))
     }
 

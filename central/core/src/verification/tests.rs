@@ -119,8 +119,7 @@ fn a_required_model_goes_live_at_its_first_pass_and_rechecks_begin_no_epoch() {
     for text in [FILE, &yaml::export(log.state.catalog()).to_string()] {
         assert_eq!(log.plan(text).unwrap().changes, []);
     }
-    let restored: ReplicatedState =
-        wire::codec::decode_state(&wire::codec::encode_state(&log.state).unwrap()).unwrap();
+    let restored: ReplicatedState = codec::decode_state(&codec::encode_state(&log.state).unwrap()).unwrap();
     assert_eq!(restored.verifications(), log.state.verifications());
 }
 

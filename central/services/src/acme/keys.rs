@@ -130,7 +130,7 @@ mod tests {
         let issued = pki::issue_listener(&host, &authority, &["a.test".to_owned()], day).unwrap();
         let sample = pki::first_certificate(&issued.certificate).unwrap().to_vec();
         fuzzing::check(&[&sample], |der| {
-            let encoded = base64::encode(der);
+            let encoded = base::base64::encode(der);
             let chain = format!("-----BEGIN CERTIFICATE-----\n{encoded}\n-----END CERTIFICATE-----\n");
             let leaf = LeafCertificate::parse(&chain);
             assert!(leaf.is_some() || der != sample);

@@ -28,8 +28,7 @@ async fn start_issuer(host: &Host) -> (String, TestServer) {
     let token = move |form: &str| {
         let form = query(&format!("/?{form}"));
         let (group, challenge) = form["code"].split_once('.').unwrap();
-        let is_proven =
-            base64::encode_url(&mesh::join::hash(form["code_verifier"].as_bytes()).0) == challenge;
+        let is_proven = base64::encode_url(mesh::join::hash(form["code_verifier"].as_bytes()).0) == challenge;
         let claims = json!({"iss": iss, "aud": "admin", "sub": "ann", "groups": [group], "exp": u32::MAX});
         json!({"access_token": is_proven.then(|| TestSigner::new(1).sign(&claims))})
     };

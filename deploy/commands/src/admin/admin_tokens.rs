@@ -76,6 +76,6 @@ async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
             .column("expires", |token| utc(token.expires))
             .column("last used", |token| token.last_used.map_or_else(|| "never".to_owned(), utc))
             .build()
-            .print_or("no tokens; create one with `portolan auth tokens create NAME --role ROLE`")
+            .print_or("no tokens; create one with `portolan auth tokens create NAME --role ROLE`");
     })
 }

@@ -77,7 +77,7 @@ async fn start(admin: &AdminClient, options: &StartCaptureArgs) -> CliResult {
 /// Prints the response's warnings, and then the response as JSON or by `as_text`.
 fn print(response: &CaptureResponse, report: &ReportArgs, as_text: impl FnOnce()) -> CliResult {
     warn_of_gaps(&response.unresponsive, &response.withheld);
-    out::report(report.json, response, || as_text())
+    out::report(report.json, response, as_text)
 }
 
 fn print_captures(captures: &[CaptureRow]) {

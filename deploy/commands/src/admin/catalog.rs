@@ -138,7 +138,7 @@ pub async fn epochs(admin: &AdminClient, as_json: bool) -> CliResult {
             .column("by", |row| &row.by)
             .column("note", |row| &row.note)
             .build()
-            .print(0)
+            .print(0);
     })
 }
 

@@ -22,7 +22,7 @@ pub fn run(command: &ContentCommand) -> CliResult {
             )?;
             let deleted = admin.call(routes::DELETE_CONTENT_LOG.at(tenant)).await?;
             out::report(report.json, &deleted, || {
-                out::line(format_args!("deleted the content log of {tenant} at every running edge"))
+                out::line(format_args!("deleted the content log of {tenant} at every running edge"));
             })
         }),
     }

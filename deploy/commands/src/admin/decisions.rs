@@ -21,7 +21,7 @@ pub(crate) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
             .column("cost", |crash| dollars(crash.cost))
             .column("refunded", |crash| crash.refunded.map(utc).unwrap_or_default())
             .build()
-            .print_or("no crashes have been charged")
+            .print_or("no crashes have been charged");
     })
 }
 

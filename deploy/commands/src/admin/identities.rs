@@ -144,7 +144,7 @@ fn show_tokens(tokens: &[TokenRow], as_json: bool) -> CliResult {
             .column("expires", |token| utc(token.expires))
             .column("by", |token| &token.by)
             .build()
-            .print(0)
+            .print(0);
     })
 }
 
@@ -199,6 +199,6 @@ fn show_nodes(nodes: &[NodeRow], as_json: bool) -> CliResult {
             .column("state", |node| &node.state)
             .column("token", |node| node.token.clone().unwrap_or_else(|| "-".to_owned()))
             .build()
-            .print(0)
+            .print(0);
     })
 }

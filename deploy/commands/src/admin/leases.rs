@@ -56,7 +56,7 @@ async fn list(admin: &AdminClient, options: &args::Leases) -> CliResult {
             .column("waiting", |row| amount(row.unit, row.waiting))
             .column("", |row| lease_state(row))
             .build()
-            .print_or("no edge holds credit, and none is waiting for credit")
+            .print_or("no edge holds credit, and none is waiting for credit");
     })
 }
 

@@ -18,7 +18,7 @@ pub fn run(command: &LedgerCommand) -> CliResult {
         LedgerCommand::AcceptTime(report) => report.run(async |admin| {
             let clocks = admin.call(routes::ACCEPT_TIME).await?;
             out::report(report.json, &clocks, || {
-                out::line("budget windows and retention follow the present time")
+                out::line("budget windows and retention follow the present time");
             })
         }),
         LedgerCommand::Crashes(report) => {

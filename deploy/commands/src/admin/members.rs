@@ -41,7 +41,7 @@ pub fn run(command: &Members) -> CliResult {
         };
         let leader = members.members.iter().find(|member| Some(member.id) == members.leader);
         out::report(report.json, &members, || {
-            members_table(&members.members, leader.map(|member| &member.name)).print(0)
+            members_table(&members.members, leader.map(|member| &member.name)).print(0);
         })
     })
 }

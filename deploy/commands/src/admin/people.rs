@@ -110,7 +110,7 @@ async fn list(admin: &AdminClient, team: &TeamArgs) -> CliResult {
             .column("subject", |person| &person.subject)
             .column("user hash", |person| &person.user_hash)
             .build()
-            .print_or(format_args!("nobody has a personal key of tenant {tenant}"))
+            .print_or(format_args!("nobody has a personal key of tenant {tenant}"));
     })
 }
 

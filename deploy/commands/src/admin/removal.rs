@@ -177,7 +177,7 @@ async fn recover_at(admin: &AdminClient, options: &RecoverArgs) -> CliResult {
             "Nothing was changed."
         } else {
             "Central has recovered. Add machines with `portolan regions add REGION`, and take a backup."
-        })
+        });
     })
 }
 

@@ -25,7 +25,10 @@ pub fn run(command: &ReplicaTokensCommand) -> CliResult {
             let request = RevokeReplicaTokenRequest { model: model.clone(), name: name.clone() };
             let row = admin.send(routes::REVOKE_REPLICA_TOKEN, &request).await?;
             out::report(report.json, &row, || {
-                out::line(format_args!("revoked token {name} of {model}; replicas removed: {}", row.replicas))
+                out::line(format_args!(
+                    "revoked token {name} of {model}; replicas removed: {}",
+                    row.replicas
+                ));
             })
         }),
     }

@@ -79,7 +79,7 @@ fn list(report: &ReportArgs) -> CliResult {
                 .column("SINCE", |rollout| utc(rollout.since))
                 .column("NOTE", |rollout| rollout.next.as_ref().unwrap_or(&rollout.note))
                 .build()
-                .print_or("no rollouts; `portolan routes rollout start` begins one")
+                .print_or("no rollouts; `portolan routes rollout start` begins one");
         })
     })
 }

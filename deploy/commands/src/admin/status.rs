@@ -421,9 +421,9 @@ mod tests {
 
     #[test]
     fn only_money_is_rounded_and_never_to_zero() {
-        let shown = [2_499_999_999, 3_149_000, 1, 0].map(|nano| rounded_amount(Unit::NanoUsd, nano));
+        let shown = [2_499_999_999, 3_149_000, 1, 0].map(|nano| rounded_amount(Unit::NanoUsd, Amount(nano)));
         assert_eq!(shown, ["$2.50", "$0.0031", "$0.000000001", "$0.00"]);
-        assert_eq!(rounded_amount(Unit::Tokens, 12_345), "12345 tokens");
+        assert_eq!(rounded_amount(Unit::Tokens, Amount(12_345)), "12345 tokens");
     }
 
     #[test]
@@ -434,7 +434,7 @@ mod tests {
 
     #[test]
     fn instants_are_dates_in_utc() {
-        assert_eq!(utc(base::WallMs::from_millis(1_796_012_710_788)), "2026-11-30 04:25:10Z");
+        assert_eq!(utc(WallMs::from_millis(1_796_012_710_788)), "2026-11-30 04:25:10Z");
         assert_eq!(window(WindowId(0)), "total");
     }
 }

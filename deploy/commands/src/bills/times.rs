@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn the_order_of_day_and_month_is_never_guessed() {
-        let day = |text, order| instant(text, order).map(|at| at.date().to_string());
+        let day = |text, order| instant(text, order).map(|(at, _offset)| at.strftime("%F").to_string());
         assert!(day("12/26/2026", None).unwrap_err().contains("--date-order"));
         assert_eq!(day("1/2/2026 0:00", Some(DateOrder::Mdy)).unwrap(), "2026-01-02");
         assert_eq!(day("01.02.26", Some(DateOrder::Dmy)).unwrap(), "2026-02-01");

@@ -37,7 +37,7 @@ fn follow(target: UpstreamApi, pieces: &[&str]) -> (UpstreamStreamMeter, String)
     let mut splitter = SseSplitter::new(1 << 20);
     let mut on = Vec::new();
     for piece in pieces {
-        let read = bytes::Bytes::copy_from_slice(piece.as_bytes());
+        let read = Bytes::copy_from_slice(piece.as_bytes());
         splitter.push(&read, |event| meter.inspect(event), |events| on.extend_from_slice(&events)).unwrap();
     }
     on.extend(meter.close(&splitter.into_remainder()).unwrap_or_default());

@@ -208,7 +208,7 @@ async fn the_password_is_read_for_each_connection_and_is_in_no_error() {
     let login = KafkaLogin {
         mechanism: SaslMechanism::Plain,
         user: "ann".to_owned(),
-        password: crate::secret_source::SecretSource::File(file.clone()),
+        password: SecretSource::File(file.clone()),
     };
     let mut producer = KafkaProducer::new(&host, KafkaConfig { login: Some(login), ..config }, None);
     let messages = [KafkaMessage { key: "k".into(), value: "v".into() }];

@@ -51,7 +51,7 @@ fn an_agents_turns_are_written_in_each() {
         let call = ClientApi::Anthropic
             .read_call(UrlParams::default(), requests::agent().to_string().as_bytes(), &mut losses)
             .unwrap();
-        values::parse(&adapter.write_call(&call, &mut losses).unwrap()).unwrap()
+        parse(&adapter.write_call(&call, &mut losses).unwrap()).unwrap()
     };
     let tools = json!([{"type": "function", "function": {"name": "ls", "parameters": {"type": "object"}}}]);
     let cohere = json!({

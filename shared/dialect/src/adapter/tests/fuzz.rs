@@ -27,7 +27,7 @@ fn damaged_calls_are_refused_or_written_as_json() {
         let Ok(call) = api.read_call(place, &body, &mut api.losses()) else { return };
         let native = UpstreamApi::ALL.map(|target| target.write_call(&call, Some(9), &mut api.losses()));
         let adapted = adapters.iter().map(|adapter| adapter.write_call(&call, &mut api.losses()));
-        adapted.chain(native).flatten().for_each(|sent| assert!(values::parse(&sent).unwrap().is_object()));
+        adapted.chain(native).flatten().for_each(|sent| assert!(parse(&sent).unwrap().is_object()));
     });
 }
 
@@ -46,7 +46,7 @@ fn damaged_answers_are_refused_or_told_as_json() {
             let told = target
                 .read_response(&body)
                 .map(|read| ClientApi::ALL.map(|api| api.write_response(&read, &stamp())));
-            told.iter().flatten().for_each(|told| assert!(values::parse(told).unwrap().is_object()));
+            told.iter().flatten().for_each(|told| assert!(parse(told).unwrap().is_object()));
         }
     });
 }

@@ -71,7 +71,7 @@ fn an_agents_conversation_reaches_the_responses_api() {
     let place = UrlParams::default();
     let call = ClientApi::Anthropic.read_call(place, agent().to_string().as_bytes(), &mut losses).unwrap();
     let sent = UpstreamApi::Responses.write_call(&call, None, &mut losses).unwrap();
-    assert_eq!(values::parse(&sent).unwrap(), expected);
+    assert_eq!(parse(&sent).unwrap(), expected);
 }
 
 /// An agent's request in Anthropic's API.
@@ -99,7 +99,7 @@ fn sent(adapter: &ApiAdapter, api: ClientApi, body: &Value) -> Result<(Value, Ve
     let mut call = api.read_call(UrlParams::default(), body.to_string().as_bytes(), &mut losses)?;
     call.traits = call.traits.resolved("claude-sonnet-4-5", "");
     let told = |sent: Vec<u8>, losses: &LossReport| {
-        (values::parse(&sent).unwrap(), losses.listed().iter().map(|loss| loss.path.clone()).collect())
+        (parse(&sent).unwrap(), losses.listed().iter().map(|loss| loss.path.clone()).collect())
     };
     adapter.write_call(&call, &mut losses).map(|sent| told(sent, &losses))
 }
