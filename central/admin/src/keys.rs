@@ -344,7 +344,8 @@ pub(super) fn object(value: Value) -> Map<String, Value> {
     if let Value::Object(fields) = value { fields } else { Map::new() }
 }
 
-/// A new secret. It has no `Debug`, so that it reaches no log.
+/// A new secret: a prefix, 256 random bits and a checksum, by which a scanner recognizes it. It has no `Debug`, so that it
+/// reaches no log.
 pub(crate) struct GeneratedSecret {
     text: String,
     stored: NewSecret,

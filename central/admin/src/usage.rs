@@ -253,10 +253,9 @@ pub(super) fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
         'h' => HOUR_MS,
         'd' => DAY_MS,
         _other => {
-            let parsed =
-                text.parse::<Timestamp>().or_else(|_no_timestamp| format!("{text}T00:00:00Z").parse());
-            let ms = parsed.map_err(|_bad| EXPECTED)?.as_millisecond();
-            return Ok(WallMs::from_millis(u64::try_from(ms).unwrap_or_default()));
+            let before_1970 = |text: &str| text.parse::<Timestamp>().ok().map(|_early| WallMs::default());
+            let parse = |text: &str| WallMs::parse(text).or_else(|| before_1970(text));
+            return Ok(parse(text).or_else(|| parse(&format!("{text}T00:00:00Z"))).ok_or(EXPECTED)?);
         }
     };
     let count: u64 = text.trim_end_matches(unit).parse().map_err(|_bad| EXPECTED)?;
@@ -305,10 +304,10 @@ async fn lifetime_totals(admin: &AdminState, reach: &Reach) -> Result<Vec<api::U
     admin.usage.await_staged(&admin.consensus).await;
     let state = admin.consensus.read(ReplicatedState::clone);
     let reach = reach.clone();
-    admin.compute(move || rows(&state, &reach)).await
+    admin.compute(move || lifetime_rows(&state, &reach)).await
 }
 
-fn rows(state: &ReplicatedState, reach: &Reach) -> Vec<api::UsageRow> {
+fn lifetime_rows(state: &ReplicatedState, reach: &Reach) -> Vec<api::UsageRow> {
     let of_receipts = state
         .usage()
         .totals()

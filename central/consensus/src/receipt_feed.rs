@@ -291,7 +291,8 @@ fn receipts(effects: &[StateEffect]) -> Option<Arc<Vec<(Name, Receipt)>>> {
     Some(all)
 }
 
-/// The state of the file of unwritten receipts. It exists only while the usage store is behind.
+/// The state of the file that holds unwritten receipts once a snapshot has replaced their log entries: a CRC-32C, then the
+/// encoded receipts. It exists only while the usage store is behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SavedFile {
     Unread,

@@ -309,7 +309,7 @@ pub(crate) fn encoded(message: &ToEdge) -> Option<bytes::Bytes> {
     }
 }
 
-/// Serves one request.
+/// Tells an edge whose content it may erase.
 pub async fn serve_erasure(
     host: &Host,
     consensus: &Consensus,
@@ -328,7 +328,7 @@ pub async fn serve_erasure(
     mesh::serve(&exchange::ERASURE, sender, receiver, handle).await
 }
 
-/// Serves one request. Nothing is written to the log.
+/// Tells an edge the spend of some accounts, from this node's copy of the ledger. Nothing is written to the log.
 pub async fn serve_spend(
     consensus: &Consensus,
     sessions: &EdgeSessions,
@@ -372,13 +372,13 @@ pub async fn serve_claims(
         tokio::select! {
             biased;
             () = cancelled => None,
-            verdict = commit(consensus, edge, request) => Some(verdict),
+            verdict = commit_claim(consensus, edge, request) => Some(verdict),
         }
     })
     .await
 }
 
-async fn commit(consensus: &Consensus, edge: &Name, request: ClaimRequest) -> Option<ClaimResponse> {
+async fn commit_claim(consensus: &Consensus, edge: &Name, request: ClaimRequest) -> Option<ClaimResponse> {
     match consensus.propose(Command::Claims { edge: edge.clone(), request }).await {
         Ok(CommandReply::Claims(verdict)) => Some(verdict),
         other => {

@@ -101,7 +101,7 @@ pub struct FileArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct TestArgs {
+pub struct GuardrailTestArgs {
     /// Name of the guardrail
     pub name: Name,
     /// The text, or - for standard input

@@ -1,5 +1,5 @@
 //! `portolan models`: prints presets and traits, and runs fixtures through the same conversions that nodes use. Only
-//! [`verify`] and [`available`] need a mesh.
+//! [`verify`] and [`list_available`] need a mesh.
 
 mod fixture;
 mod verify;

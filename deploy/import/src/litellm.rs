@@ -226,13 +226,14 @@ fn member_name(name: &str, suffix: &str, is_wildcard: bool) -> String {
 }
 
 /// Whether `entry` allows every name that `other` does.
-fn includes(entry: &str, other: &str) -> bool {
+fn pattern_includes(entry: &str, other: &str) -> bool {
     entry == other || entry.parse::<ModelName>().is_ok_and(|entry| entry.covers(other))
 }
 
 /// The entries that allow what both lists do.
 fn wildcard_intersection(own: &BTreeSet<String>, theirs: &BTreeSet<String>) -> BTreeSet<String> {
-    let within = |list: &BTreeSet<String>, entry: &str| list.iter().any(|other| includes(other, entry));
+    let within =
+        |list: &BTreeSet<String>, entry: &str| list.iter().any(|other| pattern_includes(other, entry));
     own.union(theirs).filter(|entry| within(own, entry) && within(theirs, entry)).cloned().collect()
 }
 
@@ -241,13 +242,13 @@ fn wildcard_intersection(own: &BTreeSet<String>, theirs: &BTreeSet<String>) -> B
 fn adjust_allowed(allowed: &mut BTreeSet<String>, listed: &[&str], names: &PublicNames) {
     let is_group =
         |entry: &str| entry.ends_with("-models") || names.values().any(|grants| grants.contains(entry));
-    let is_served = |entry: &str| names.keys().any(|name| includes(name, entry));
+    let is_served = |entry: &str| names.keys().any(|name| pattern_includes(name, entry));
     let served = listed
         .iter()
         .filter(|entry| (is_model_name(entry) || is_pattern(entry)) && !is_group(entry) && is_served(entry));
     allowed.extend(served.map(|entry| (*entry).to_owned()));
     let denied: Vec<_> = names.keys().filter(|name| !allowed.contains(*name)).collect();
-    allowed.retain(|entry| !denied.iter().any(|name| includes(entry, name)));
+    allowed.retain(|entry| !denied.iter().any(|name| pattern_includes(entry, name)));
 }
 
 /// With `all`, exact fields are included, and each field has a line with its place.
@@ -314,7 +315,7 @@ const OTHER_CHECKS: [(&str, Grade, &str); 2] = [
     ("router_budget_limiting", Exact, "the budgets of providers and deployments are converted"),
 ];
 
-fn grade_checks(Conversion { config, grades, .. }: &Conversion<'_>) {
+fn grade_pre_call_checks(Conversion { config, grades, .. }: &Conversion<'_>) {
     let of_groups =
         entries(config.routing("model_group_affinity_config")).flat_map(|(_name, own)| items(Some(own)));
     for check in items(config.routing("optional_pre_call_checks")).iter().chain(of_groups) {
@@ -329,7 +330,7 @@ fn grade_checks(Conversion { config, grades, .. }: &Conversion<'_>) {
 }
 
 /// Whether the configuration asks for affinity among the deployments of a public `name`.
-fn is_requested(Conversion { config, .. }: &Conversion<'_>, name: &str) -> bool {
+fn requests_affinity(Conversion { config, .. }: &Conversion<'_>, name: &str) -> bool {
     let own = config.routing("model_group_affinity_config").and_then(|groups| groups.get(name));
     let is_affinity = |check: &Value| AFFINITY_CHECKS.iter().any(|(name, ..)| check == name);
     items(config.routing("optional_pre_call_checks")).iter().chain(items(own)).any(is_affinity)

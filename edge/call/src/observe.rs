@@ -255,7 +255,9 @@ fn site(node: &NodeContext, attempt: &TargetAttempt) -> Option<SiteName> {
 async fn answer(reporter: &CallReporter, reader: RegionName, json: &str) -> Option<String> {
     match serde_json::from_str(json).ok()? {
         RecentQuery::Search(query) => serde_json::to_string(&search(reporter, query, reader).await?).ok(),
-        RecentQuery::Find(query) => serde_json::to_string(&find(reporter, &query, &reader).await).ok(),
+        RecentQuery::Find(query) => {
+            serde_json::to_string(&find_request(reporter, &query, &reader).await).ok()
+        }
     }
 }
 
@@ -284,7 +286,7 @@ fn may_leave(node: &NodeContext, tenant: &TenantName, reader: &RegionName) -> bo
 }
 
 /// Looks a request up among the recent ones, and else in the failure log, which also has the reason for a rejection.
-pub async fn find(reporter: &CallReporter, query: &FindQuery, reader: &RegionName) -> FindReply {
+pub async fn find_request(reporter: &CallReporter, query: &FindQuery, reader: &RegionName) -> FindReply {
     let recent = reporter.recent.clone();
     let sought = query.clone();
     let region = reader.clone();

@@ -1,15 +1,14 @@
 //! The stages of a request to the MCP gateway. The `mcp` crate decides what the protocol requires, and this module does
-//! the I/O.
+//! the I/O. It also opens clients' sessions, without waiting for a server that is known to be down, and applies guardrails.
 //!
 //! | Module | Responsibility |
 //! |---|---|
 //! | [`super::mcp_servers`] | Each server's lists and shared sessions, and the link to it. |
 //! | [`call`], [`running`] | A request that goes to one server: admission, dispatch, response and settlement. |
-//! | [`sessions`], [`listen`] | Sessions of clients, and their event streams. |
+//! | [`listen`] | The event streams of clients' sessions. |
 //! | [`lookup`] | The lists that a server gives one client. |
 //! | [`identity`] | The facts about the caller that a server gets. |
 //! | [`stream`] | A server's event streams. |
-//! | [`guard`] | Guardrails. |
 //! | [`reply`] | Responses and errors for clients. |
 
 mod call;
@@ -412,8 +411,7 @@ impl MessageGuard {
     }
 }
 
-/// The wait for the handshakes or lists of `count` servers. A single one delays no other, so it may take longer. No request
-/// waits for a server that is known to be down.
+/// The wait for the handshakes or lists of `count` servers. A single one delays no other, so it may take longer.
 const fn server_wait(count: usize) -> Duration {
     if count == 1 { EXCHANGE_TIMEOUT } else { SERVER_WAIT }
 }

@@ -203,7 +203,7 @@ fn trace(node: &NodeContext, traceparent: Option<&HeaderValue>, now: Mono) -> (T
     }
 }
 
-/// The directives of one request or response. Unknown ones are ignored.
+/// The `Cache-Control` directives of one request or response (RFC 9111, section 5.2). Unknown ones are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Directives {
     pub no_store: bool,

@@ -1,4 +1,7 @@
-//! Reads a multipart form to its end, in constant memory, before admission: fields may come in any order, a hold needs
+//! Reads a request's body: checks its media type, buffers it within its size, time and memory limits, and finds the end
+//! user that it names.
+//!
+//! A multipart form is read to its end, in constant memory, before admission: fields may come in any order, a hold needs
 //! the size, and each attempt reads the form again.
 
 pub mod body_tags;
@@ -393,7 +396,7 @@ fn is_chunked(value: &[u8]) -> bool {
 }
 
 /// The hash of the end user in a JSON `body`. A value that is not a string names nobody, and is left to the upstream.
-pub fn from_json(api: ClientApi, body: &IndexedJson) -> Option<UserHash> {
+pub fn end_user_in_json(api: ClientApi, body: &IndexedJson) -> Option<UserHash> {
     let [identifier, user, metadata] = body.root()?.fields(["safety_identifier", "user", "metadata"]).ok()?;
     let hash = |value: Option<index::Value<'_>>| {
         let name = value?.string()?;
@@ -407,7 +410,7 @@ pub fn from_json(api: ClientApi, body: &IndexedJson) -> Option<UserHash> {
 }
 
 /// Whether a body in OpenAI's API may name a user. This is decided without parsing.
-pub fn is_mentioned(body: &[u8]) -> bool {
+pub fn may_name_end_user(body: &[u8]) -> bool {
     ["\"user\"", "\"safety_identifier\""]
         .iter()
         .any(|key| memchr::memmem::find(body, key.as_bytes()).is_some())
@@ -483,7 +486,7 @@ mod tests {
             let body = serde_json::json!({"user": name, "metadata": {"user_id": name}}).to_string();
             for api in [ClientApi::Anthropic, ClientApi::Openai, ClientApi::Responses] {
                 assert_eq!(
-                    from_json(api, &body.clone().into()),
+                    end_user_in_json(api, &body.clone().into()),
                     headers::user_hash(user.as_bytes()),
                     "{name}"
                 );
@@ -505,7 +508,7 @@ mod tests {
             (ClientApi::Openai, r#"{"user":{"id":"ann"}}"#, nobody),
             (ClientApi::Gemini, r#"{"user":"ann"}"#, nobody),
         ] {
-            assert_eq!(from_json(api, &body.into()), expected, "{body}");
+            assert_eq!(end_user_in_json(api, &body.into()), expected, "{body}");
         }
     }
 }

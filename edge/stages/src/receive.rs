@@ -16,8 +16,8 @@ use edge_route::convert::{self, ParsedCall, large};
 use edge_route::request::{CallRequest, RequestDetails};
 use edge_route::upload::infer::InferUpload;
 use edge_route::upload::{
-    MultipartForm, Uploads, body_tags, check_json_headers, from_json, hold_copy, is_mentioned, is_multipart,
-    json_text, read_body,
+    MultipartForm, Uploads, body_tags, check_json_headers, end_user_in_json, hold_copy, is_multipart,
+    json_text, may_name_end_user, read_body,
 };
 use egress::BodyBuffer;
 use json::IndexedJson;
@@ -121,8 +121,8 @@ async fn read_json(
     let mut tags = arrival.attribution.tags.clone();
     details.has_body_tags = is_text && body_tags::read_json(api, &json, &mut tags)?;
     // Tensors are indexed only if a user may be named among them.
-    let may_name_user = is_text || is_mentioned(json.body());
-    let user = may_name_user.then(|| from_json(api, &json)).flatten();
+    let may_name_user = is_text || may_name_end_user(json.body());
+    let user = may_name_user.then(|| end_user_in_json(api, &json)).flatten();
     Ok(ReceivedCall { call, references, content: json.into_body(), user, tags })
 }
 

@@ -56,13 +56,13 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which other edges are observed, and failed writes and deletions are repeated.
 const TICK: Duration = Duration::from_secs(1);
 /// The suffix of a background response's request.
-pub const REQUEST: &str = "@request";
+pub const REQUEST_SUFFIX: &str = "@request";
 /// Follows the key of a request, for the claim of the process that follows the response.
-pub const CLAIM: &str = "@claim";
+pub const CLAIM_SUFFIX: &str = "@claim";
 /// Follows the key of a request, for the id of the one call that pays for the response.
 pub const PAYER: &str = "@payer";
 /// The suffix of a list of copies.
-pub const COPIES: &str = "@copies";
+pub const COPIES_SUFFIX: &str = "@copies";
 /// The most copies in one list.
 const MAX_COPIES: usize = 1_024;
 /// Successful lookups per second, for each tenant at each edge.
@@ -94,7 +94,7 @@ pub struct ResponseStore {
     pub node: Arc<NodeContext>,
     pub peers: PeerEdges,
     pub bucket: Option<Arc<Bucket>>,
-    /// The place of [`pending`] work: the bucket, or else the data directory.
+    /// The place of pending work: the bucket, or else the data directory.
     pub storage: Storage,
     /// The records in the bucket, unless this edge keeps responses in memory only.
     shared: Option<BucketRecords>,
@@ -116,7 +116,7 @@ pub struct ResponseStore {
     memory_bytes: std::sync::OnceLock<usize>,
     commits: mpsc::UnboundedSender<Commit>,
     stage: watch::Sender<Stage>,
-    /// The upstreams' copies of erased responses, until they are saved as [`pending`] work.
+    /// The upstreams' copies of erased responses, until they are saved as pending work.
     erased_copies: Lock<BTreeMap<TenantId, Vec<UpstreamCopy>>>,
     unowned: Lock<lookup::UnownedIds>,
     quota: Lock<LookupQuota>,
@@ -363,7 +363,7 @@ impl ResponseStore {
             while let Some(list) = copies.chunks(MAX_COPIES).next_back()
                 && let Ok(body) = encode_copies(list)
             {
-                let key = new_key(&self.node.host, &tenant, COPIES);
+                let key = new_pending_key(&self.node.host, &tenant, COPIES_SUFFIX);
                 if self.storage.write(&key, &body, Precondition::Absent).await.is_err() {
                     self.erased_copies.lock().entry(tenant).or_default().append(&mut copies);
                     break;
@@ -400,13 +400,13 @@ pub fn copy_of(record: &StoreRecord) -> Option<UpstreamCopy> {
 
 /// A key for unfinished work at a provider, which any later process continues: a background response to follow, or the copy
 /// of an erased response to delete. It has its tenant, the time in milliseconds, a random number and a suffix.
-pub(crate) fn new_key(host: &Host, tenant: &TenantId, suffix: &str) -> String {
+pub(crate) fn new_pending_key(host: &Host, tenant: &TenantId, suffix: &str) -> String {
     let name = format!("{}@{:016x}{suffix}", host.wall().as_millis(), host.random_u64());
     tenants::key(SUSPENDED, tenant, &name)
 }
 
 /// The tenant of a key, and the time at which it was made.
-pub fn parse_key(key: &str) -> Option<(TenantId, WallMs)> {
+pub fn parse_pending_key(key: &str) -> Option<(TenantId, WallMs)> {
     key.strip_prefix(SUSPENDED).filter(|name| !name.contains('/'))?;
     let (tenant, rest) = tenants::split_key(key)?;
     Some((tenant, WallMs::from_millis(rest.split('@').next()?.parse().ok()?)))

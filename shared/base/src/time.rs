@@ -4,6 +4,8 @@ use std::ops::Add;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::fmt::temporal::Pieces;
 use serde::{Deserialize, Serialize};
 
 /// Nanoseconds of a monotonic clock since its host started. Saturates instead of wrapping (584 years).
@@ -81,9 +83,13 @@ impl WallMs {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// Parses an RFC 3339 timestamp. `None` if it has no offset, or is before 1970.
+    /// Parses an RFC 3339 or ISO 8601 timestamp. `None` if it has no offset, or is before 1970. The last hours of the year
+    /// 9999, which often stand for "never", saturate.
     pub fn parse(text: &str) -> Option<Self> {
-        text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok().map(Self)
+        let is_last_day =
+            || Pieces::parse(text).is_ok_and(|at| at.date() == Date::MAX && at.offset().is_some());
+        let at = text.parse::<Timestamp>().ok().or_else(|| is_last_day().then_some(Timestamp::MAX))?;
+        at.as_millisecond().try_into().ok().map(Self)
     }
 
     /// The instant as a date and time, which displays as RFC 3339 in UTC. It saturates at the year 9999.
@@ -98,6 +104,18 @@ impl WallMs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timestamp_needs_an_offset_and_the_end_of_time_saturates() {
+        let shown = |text| WallMs::parse(text).map(|at| at.timestamp().to_string());
+        assert_eq!(shown("2026-01-31T13:00:00.25+01:00").unwrap(), "2026-01-31T12:00:00.25Z");
+        assert!(shown("9999-12-31T23:59:59Z").unwrap().starts_with("9999-12-3"));
+        for refused in
+            ["2026-01-31T12:00:00", "9999-12-31T23:59:59", "2026-01-31", "1969-12-31T23:59:59Z", ""]
+        {
+            assert_eq!(shown(refused), None, "{refused}");
+        }
+    }
 
     #[test]
     fn time_before_an_instant_is_zero_not_negative() {

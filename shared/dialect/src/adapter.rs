@@ -179,7 +179,8 @@ impl ApiAdapter {
         embed: &EmbeddingsCall,
         losses: &mut LossReport,
     ) -> Result<Vec<u8>, ConversionError> {
-        let texts = embed.inputs.iter().map(|input| text(input, losses)).collect::<Result<Value, _>>()?;
+        let texts =
+            embed.inputs.iter().map(|input| embedding_text(input, losses)).collect::<Result<Value, _>>()?;
         for (name, lost) in
             [("user", embed.user.is_some()), ("taskType", embed.task.is_some() && *self != Self::Cohere)]
         {
@@ -335,7 +336,7 @@ fn texts(answer: &ChatResponse) -> impl Iterator<Item = &str> {
         .filter_map(ContentPart::as_text)
 }
 
-fn text(input: &EmbedInput, losses: &mut LossReport) -> Result<Value, ConversionError> {
+fn embedding_text(input: &EmbedInput, losses: &mut LossReport) -> Result<Value, ConversionError> {
     let EmbedInput::Text { text, title } = input else {
         return Err(ConversionError::new(
             "input",

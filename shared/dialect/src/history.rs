@@ -35,7 +35,7 @@ const DUPLICATE_ID: &str = "a repeated tool call id gets a suffix";
 const OPENING: &str = "![generated image](";
 const INLINE_OPENING: &str = "![generated image](data:";
 /// Stands for a generated picture in the history of a model that cannot be sent it.
-const STAND_IN: &str = "[generated image]";
+const PICTURE_STAND_IN: &str = "[generated image]";
 const NOT_SENT_BACK: &str = "a picture that a model generated is not sent back";
 
 /// The two ends of a call.
@@ -96,7 +96,7 @@ pub fn fit(call: &mut ChatCall, target: HistoryTarget<'_>, one_hour_held: bool, 
 pub(crate) fn restore(call: &mut ChatCall, client: ClientApi, losses: &mut LossReport) {
     match client {
         ClientApi::Openai | ClientApi::Gemini => call.turns.iter_mut().for_each(bundle::unpack),
-        ClientApi::Anthropic | ClientApi::Responses => remove_from_text(&mut call.turns, losses),
+        ClientApi::Anthropic | ClientApi::Responses => remove_inline_pictures(&mut call.turns, losses),
     }
 }
 
@@ -109,12 +109,12 @@ const fn conversation_path(client: ClientApi) -> &'static str {
     }
 }
 
-fn to_markdown(media: &Media) -> String {
+fn picture_to_markdown(media: &Media) -> String {
     format!("{OPENING}{})", media.to_url("image/png"))
 }
 
 /// Removes inline pictures from earlier answers. As text, one would fill the context window.
-fn remove_from_text(turns: &mut [ChatTurn], losses: &mut LossReport) {
+fn remove_inline_pictures(turns: &mut [ChatTurn], losses: &mut LossReport) {
     let answers = turns.iter_mut().filter(|turn| turn.role == ChatRole::Assistant);
     for part in answers.flat_map(|turn| &mut turn.parts) {
         let ContentPart::Text { text, .. } = part else { continue };
@@ -124,7 +124,7 @@ fn remove_from_text(turns: &mut [ChatTurn], losses: &mut LossReport) {
         let mut pieces = text.split(INLINE_OPENING);
         let mut kept = pieces.next().unwrap_or_default().to_owned();
         for piece in pieces {
-            kept.push_str(STAND_IN);
+            kept.push_str(PICTURE_STAND_IN);
             kept.push_str(piece.split_once(')').map_or("", |(_data, rest)| rest));
         }
         *text = kept;
@@ -132,7 +132,7 @@ fn remove_from_text(turns: &mut [ChatTurn], losses: &mut LossReport) {
     }
 }
 
-/// A lower bound on the bytes that [`remove_from_text`] removes from a JSON string.
+/// A lower bound on the bytes that [`remove_inline_pictures`] removes from a JSON string.
 pub(crate) fn picture_bytes(quoted: &[u8]) -> usize {
     let is_data = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/=;,".contains(byte);
     memchr::memchr_iter(b'!', quoted)

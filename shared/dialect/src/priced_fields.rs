@@ -152,7 +152,7 @@ impl PricedFields {
                 || model.request.set.contains_key(*name)
                 || model.request.remove.contains(*name)
         };
-        request_field(model.dialect, ServiceTier::Flex).is_some() && !TIER_FIELDS.iter().any(is_chosen)
+        tier_field(model.dialect, ServiceTier::Flex).is_some() && !TIER_FIELDS.iter().any(is_chosen)
     }
 
     /// The extras that the request can incur at `model`, if they have a price there. See also
@@ -163,10 +163,10 @@ impl PricedFields {
         passthrough: bool,
         max_tool_uses: Option<u32>,
     ) -> base::ChargeableExtras {
-        let tier = self.tier().filter(|tier| passthrough || request_field(model.dialect, *tier).is_some());
+        let tier = self.tier().filter(|tier| passthrough || tier_field(model.dialect, *tier).is_some());
         let is_removed = TIER_FIELDS.iter().any(|name| model.request.remove.contains(*name));
         let mut extras = base::ChargeableExtras {
-            service_tier: set_by_operator(model).or_else(|| tier.filter(|_| !is_removed)),
+            service_tier: tier_set_by_operator(model).or_else(|| tier.filter(|_| !is_removed)),
             implicit_tier: (model.dialect == Dialect::Anthropic).then_some(ServiceTier::Priority),
             regional: model
                 .request
@@ -216,7 +216,7 @@ impl PricedFields {
                     losses.drop(field.location.path(), DROPPED);
                     rewrite.replace(&field.location, None);
                 }
-                (UnpricedAction::Allow, PricedFieldKind::AutoTier) if must_pin(to) => {
+                (UnpricedAction::Allow, PricedFieldKind::AutoTier) if must_pin_tier(to) => {
                     rewrite.replace(&field.location, None);
                 }
                 (UnpricedAction::Allow, _) if limited.is_none() => {
@@ -259,7 +259,7 @@ impl PricedFields {
 
     fn tier_member(&self, to: DestinationModel<'_>, losses: &mut LossReport) -> Option<&'static str> {
         if to.adds_flex {
-            return request_field(to.model.dialect, ServiceTier::Flex);
+            return tier_field(to.model.dialect, ServiceTier::Flex);
         }
         let has_unknown_tier = self.found.iter().any(|field| {
             (field.policy, field.kind) == ("service_tier", PricedFieldKind::Unpriced)
@@ -274,7 +274,7 @@ impl PricedFields {
         };
         let carried = sent
             .filter(is_wanted)
-            .and_then(|(field, tier)| Some((field, request_field(to.model.dialect, tier)?)));
+            .and_then(|(field, tier)| Some((field, tier_field(to.model.dialect, tier)?)));
         let member = match carried {
             _any if to.passthrough && (sent.is_some() || has_unknown_tier) => return None,
             Some((field, member)) => {
@@ -285,7 +285,7 @@ impl PricedFields {
                 });
                 member
             }
-            None if must_pin(to) => PINNED_TIER_FIELD,
+            None if must_pin_tier(to) => PINNED_TIER_FIELD,
             None => return None,
         };
         Some(member)
@@ -426,12 +426,12 @@ pub(crate) fn is_regional(geography: &str) -> bool {
 }
 
 /// Returns OpenAI's name for a tier.
-pub(crate) const fn openai_name(tier: ServiceTier) -> &'static str {
+pub(crate) const fn openai_tier_name(tier: ServiceTier) -> &'static str {
     if matches!(tier, ServiceTier::Standard) { "default" } else { tier.as_str() }
 }
 
 /// Returns the JSON field that requests `tier` in `dialect`; `None` if the API has no such tier.
-const fn request_field(dialect: Dialect, tier: ServiceTier) -> Option<&'static str> {
+const fn tier_field(dialect: Dialect, tier: ServiceTier) -> Option<&'static str> {
     use ServiceTier::{Fast, Flex, Priority, Ultrafast};
     Some(match (dialect, tier) {
         (Dialect::Openai | Dialect::Responses, Flex) => r#""service_tier":"flex""#,
@@ -448,13 +448,13 @@ const fn request_field(dialect: Dialect, tier: ServiceTier) -> Option<&'static s
 
 /// Whether a request without a tier must name the standard one. An OpenAI project can default to a more expensive tier,
 /// which would be charged without being covered by the hold.
-fn must_pin(to: DestinationModel<'_>) -> bool {
+fn must_pin_tier(to: DestinationModel<'_>) -> bool {
     matches!(to.model.dialect, Dialect::Openai | Dialect::Responses)
         && to.price.is_some_and(|price| price.service_tiers.iter().any(|of| of.tier != ServiceTier::Flex))
 }
 
 /// The tier that the model's `request.set` puts into every request.
-fn set_by_operator(model: &Model) -> Option<ServiceTier> {
+fn tier_set_by_operator(model: &Model) -> Option<ServiceTier> {
     let of_field = |name: &&str| {
         let value: Value = serde_json::from_str(model.request.set.get(*name)?).ok()?;
         match (*name, value.get("type").unwrap_or(&value).as_str()?) {

@@ -433,8 +433,8 @@ pub(crate) fn redact_message(message: &str) -> Box<str> {
     redact(message, MAX_UPSTREAM_MESSAGE).into()
 }
 
-/// Adds the limits in the `upstream`'s headers to those for the `caller`. Clients never see them, because they describe the
-/// operator's account.
+/// Adds the limits in the `upstream`'s headers to the `caller`'s, for model verification only. Clients never see them,
+/// because they describe the operator's account.
 pub(crate) fn add_announced_limits(upstream: &HeaderMap, caller: &mut HeaderMap, now: base::WallMs) {
     let quota = ProviderQuota::read(|name| upstream.get(name)?.to_str().ok(), now);
     for (name, quota) in [(UPSTREAM_REQUEST_LIMIT, quota.requests), (UPSTREAM_TOKEN_LIMIT, quota.tokens)] {
@@ -446,7 +446,7 @@ pub(crate) fn add_announced_limits(upstream: &HeaderMap, caller: &mut HeaderMap,
 
 /// The name and text of each part, in order. A file's text is its name. `None` if the form cannot be read. Files are not
 /// kept in memory.
-async fn read_fields(mut parser: MultipartParser, body: &Payload) -> Option<Vec<(String, String)>> {
+async fn read_form_fields(mut parser: MultipartParser, body: &Payload) -> Option<Vec<(String, String)>> {
     let mut chunks = body.chunks();
     let mut parts = Vec::new();
     while !parser.is_complete() {

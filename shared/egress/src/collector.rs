@@ -24,7 +24,7 @@ use variables::CollectorTarget;
 
 /// Maximum size of a collector's response, in bytes.
 const MAX_RESPONSE: usize = 64 * 1024;
-const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+const GRPC_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 /// The flag and the length before a message.
 const PREFIX_BYTES: usize = 5;
 

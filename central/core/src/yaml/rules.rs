@@ -158,7 +158,7 @@ impl RuleReader<'_> {
                 ))
             }
             Err(error) => {
-                let at = within(self.source, when.value.at, &expression, error.offset);
+                let at = position_within(self.source, when.value.at, &expression, error.offset);
                 settings::SettingError { line: at.line, column: at.column, ..when.error(error.message) }
             }
         };
@@ -356,7 +356,7 @@ fn rule_json(rule: &Rule) -> Json {
 /// there does not spell the value, as with an alias.
 ///
 /// YAML changes only white space and quotes, so the value's other characters appear in the source in their order.
-fn within(source: &str, start: SourcePosition, value: &str, offset: usize) -> SourcePosition {
+fn position_within(source: &str, start: SourcePosition, value: &str, offset: usize) -> SourcePosition {
     let lines = source.trim_start_matches('\u{feff}').lines().zip(1_u32..);
     let letters = lines.skip_while(|(_text, line)| *line < start.line).flat_map(|(text, line)| {
         text.chars().zip(1_u32..).map(move |(letter, column)| (letter, SourcePosition { line, column }))

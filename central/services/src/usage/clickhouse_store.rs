@@ -1,7 +1,7 @@
 //! ClickHouse as the usage store. [`central_core::usage_store`] describes the protocol.
 //!
 //! Every node stages the receipts of its sessions ([`intake`]) and answers queries ([`reports`], [`receipts`]). The leader
-//! creates and migrates the tables ([`schema`]), publishes receipts ([`publisher`]) and deletes old data ([`retention`]). Every insert
+//! creates and migrates the tables ([`schema`]), publishes receipts ([`publisher`]) and deletes old data ([`ClickHouseStore::run_retention`]). Every insert
 //! can be repeated, by any node and at any later time, without changing an answer.
 
 mod intake;

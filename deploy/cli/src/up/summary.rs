@@ -150,23 +150,16 @@ pub(super) fn print_console(layout: &LocalMeshLayout, children: &ChildProcesses,
 
 /// For each region, the commands that pause and resume all its processes.
 fn outage_commands(layout: &LocalMeshLayout, children: &ChildProcesses) -> out::Table {
+    let pids = |region: &base::RegionName| {
+        let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
+        let edges = layout.edges.iter().map(|node| (node.region.as_str(), &node.name));
+        let demos = layout.demos.iter().map(|demo| (demo.region.as_str(), &demo.name));
+        let own = centrals.chain(edges).chain(demos).filter(|(of, _name)| *of == region.as_str());
+        own.map(|(_of, name)| children.pid(name).to_string()).collect::<Vec<_>>().join(" ")
+    };
     out::Table::of(&layout.regions)
         .column("region", |region| region)
-        .column("pause", |region| {
-            let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
-            let edges = layout.edges.iter().map(|node| (node.region.as_str(), &node.name));
-            let demos = layout.demos.iter().map(|demo| (demo.region.as_str(), &demo.name));
-            let own = centrals.chain(edges).chain(demos).filter(|(of, _name)| *of == region.as_str());
-            let pids = own.map(|(_of, name)| children.pid(name).to_string()).collect::<Vec<_>>().join(" ");
-            format!("kill -STOP {pids}")
-        })
-        .column("resume", |region| {
-            let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
-            let edges = layout.edges.iter().map(|node| (node.region.as_str(), &node.name));
-            let demos = layout.demos.iter().map(|demo| (demo.region.as_str(), &demo.name));
-            let own = centrals.chain(edges).chain(demos).filter(|(of, _name)| *of == region.as_str());
-            let pids = own.map(|(_of, name)| children.pid(name).to_string()).collect::<Vec<_>>().join(" ");
-            format!("kill -CONT {pids}")
-        })
+        .column("pause", |region| format!("kill -STOP {}", pids(region)))
+        .column("resume", |region| format!("kill -CONT {}", pids(region)))
         .build()
 }

@@ -112,7 +112,7 @@ fn parse_amount(unit: Unit, text: &str) -> Result<Amount, CliError> {
 
 /// Parses a window's start: Unix milliseconds, as in JSON output, or an RFC 3339 timestamp.
 fn parse_window(text: &str) -> Result<WindowId, CliError> {
-    let instant = || Some(WallMs::parse(text)?.as_millis());
+    let instant = || Some(WallMs::parse(text)?.as_millis() / 1_000 * 1_000);
     text.parse().ok().or_else(instant).map(WindowId).ok_or_else(|| {
         usage_error(format!(
             "{text:?} is not a valid window; give its start time, such as 2026-01-31T00:00:00Z"

@@ -5,13 +5,13 @@ use serde_json::Value;
 
 use super::objects::cell;
 use super::requests::warn_of_gaps;
-use crate::args::{ReportArgs, TestArgs};
+use crate::args::{GuardrailTestArgs, ReportArgs};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult};
 use crate::files;
 use crate::out::{self, Table};
 
-pub fn run_test(TestArgs { name, text, report }: &TestArgs) -> CliResult {
+pub fn run_test(GuardrailTestArgs { name, text, report }: &GuardrailTestArgs) -> CliResult {
     let text = if text == "-" { files::read_stdin()? } else { text.clone() };
     report.run(async |admin| {
         let result =

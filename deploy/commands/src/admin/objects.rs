@@ -248,7 +248,7 @@ async fn warn_if_unlisted(admin: &AdminClient, options: &WriteArgs) {
     ));
 }
 
-fn has_any(fields: &Map<String, Value>) -> bool {
+fn has_lists(fields: &Map<String, Value>) -> bool {
     LISTS.iter().any(|name| fields.contains_key(*name))
 }
 
@@ -259,7 +259,7 @@ fn merge_lists(fields: &mut Map<String, Value>, object: &Value) {
         let stored = items(object.get(name));
         *given = match name {
             "rules" => given.iter().fold(stored.to_vec(), with_rule),
-            "replicas" => given.iter().map(|one| replica(one, stored, given.len())).collect(),
+            "replicas" => given.iter().map(|one| merged_replica(one, stored, given.len())).collect(),
             _targets => given
                 .iter()
                 .map(|model| {
@@ -299,7 +299,7 @@ fn with_rule(mut rules: Vec<Value>, new: &Value) -> Vec<Value> {
 }
 
 /// An only replica keeps its settings at a new address too.
-fn replica(given: &Value, stored: &[Value], count: usize) -> Value {
+fn merged_replica(given: &Value, stored: &[Value], count: usize) -> Value {
     let root = |one| text(one, "url").map(|url| url.trim_end_matches('/').trim_end_matches("/v1"));
     let same = stored.iter().find(|old| root(old) == root(given) || (stored.len(), count) == (1, 1));
     same.map_or_else(|| given.clone(), |old| laid_over(given, old))

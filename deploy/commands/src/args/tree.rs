@@ -8,10 +8,10 @@ use clap::Subcommand;
 use super::objects::{Verbs, nouns};
 use super::{
     BillsCommand, CacheCommand, ConfirmArgs, ContextArgs, CorrectArgs, DeleteArgs, Demo, Doctor, Explain,
-    FileArgs, ImportCommand, Init, Leases, LedgerCommand, Members, ModelsCommand, Node, Pki, PricesCommand,
-    ProbeArgs, Receipts, ReportArgs, RepriceArgs, RollbackArgs, SchemaArgs, Serve, SetArgs, StorageCommand,
-    TestArgs, Up, Usage, UsageStoreCommand, ValidateArgs, audit, backup, content, dns, events, identities,
-    keys, login, mcp, people, regions, registration, removal, requests, rollout, route,
+    FileArgs, GuardrailTestArgs, ImportCommand, Init, Leases, LedgerCommand, Members, ModelsCommand, Node,
+    Pki, PricesCommand, ProbeArgs, Receipts, ReportArgs, RepriceArgs, RollbackArgs, SchemaArgs, Serve,
+    SetArgs, StorageCommand, Up, Usage, UsageStoreCommand, ValidateArgs, audit, backup, content, dns, events,
+    identities, keys, login, mcp, people, regions, registration, removal, requests, rollout, route,
 };
 
 #[derive(Debug, Subcommand)]
@@ -186,7 +186,7 @@ pub enum Guardrails {
     #[command(flatten)]
     Object(Verbs<nouns::Guardrails>),
     /// Show what a guardrail's rules do with a text, without calling a model
-    Test(TestArgs),
+    Test(GuardrailTestArgs),
     /// Count the results of each guardrail since the edges started
     Results(ReportArgs),
 }

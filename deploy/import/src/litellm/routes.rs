@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::input::given;
 use super::models::{Deployment, is_model_name};
 use super::report::Grade::{Approximate, Exact, Manual};
-use super::{Conversion, grade_checks, is_pattern, is_requested, member_name, proxy_wide};
+use super::{Conversion, grade_pre_call_checks, is_pattern, member_name, proxy_wide, requests_affinity};
 
 /// The most fallbacks that follow a name's own deployments.
 const MAX_FALLBACKS: usize = 16;
@@ -38,7 +38,7 @@ pub(super) fn convert(conversion: &mut Conversion<'_>, deployments: Vec<Deployme
     let aliases = aliases(conversion, &names);
     let fallbacks = Fallbacks::read(conversion, &names, &aliases);
     let score = score(conversion);
-    grade_checks(conversion);
+    grade_pre_call_checks(conversion);
     let cache = proxy_wide::cache(conversion);
     let mut targets = BTreeMap::new();
     let mut guarded = BTreeMap::<String, BTreeSet<String>>::new();
@@ -169,7 +169,7 @@ fn pools(
         by_order.entry((order.unwrap_or(u64::MAX), weight == 0)).or_default().push((model, weight.max(1)));
     }
     // The term outweighs any difference in the other one. Among equal scores, a conversation stays without it.
-    let needs_term = score != "quality" && is_requested(conversion, name);
+    let needs_term = score != "quality" && requests_affinity(conversion, name);
     let score = if needs_term { json!({score: 1, "affinity": 1}) } else { json!({score: 1}) };
     let is_only_pool = by_order.len() == 1 && !is_routed;
     let pool = |(at, members): (usize, Vec<(String, u64)>)| {

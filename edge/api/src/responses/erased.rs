@@ -7,7 +7,7 @@ use edge_call::dispatch::copies::CopyAction;
 use edge_pipeline::services::Edge;
 use edge_stages::store::bucket::tenants::SUSPENDED;
 use edge_stages::store::storage::Precondition;
-use edge_stages::store::{COPIES, encode_copies, parse_key};
+use edge_stages::store::{COPIES_SUFFIX, encode_copies, parse_pending_key};
 use futures_util::future::join_all;
 use wire::codec;
 use wire::responses::UpstreamCopy;
@@ -28,7 +28,7 @@ pub(super) async fn delete_copies(edge: &Edge) {
         edge.host.sleep(pause).await;
         let mut is_done = true;
         for key in store.storage.list(SUSPENDED).await.unwrap_or_default() {
-            if key.ends_with(COPIES) && (store.bucket.is_none() || store.peers.is_responsible(&key)) {
+            if key.ends_with(COPIES_SUFFIX) && (store.bucket.is_none() || store.peers.is_responsible(&key)) {
                 is_done &= delete_listed(edge, &key).await.unwrap_or(false);
             }
         }
@@ -39,7 +39,7 @@ pub(super) async fn delete_copies(edge: &Edge) {
 /// Returns whether the list `key` is gone. Otherwise it keeps the copies that are left, and those that failed come last.
 async fn delete_listed(edge: &Edge, key: &str) -> io::Result<bool> {
     let storage = &edge.responses.storage;
-    let Some((object, (tenant, saved_at))) = storage.get(key).await?.zip(parse_key(key)) else {
+    let Some((object, (tenant, saved_at))) = storage.get(key).await?.zip(parse_pending_key(key)) else {
         return Ok(true);
     };
     let mut left: Vec<UpstreamCopy> = codec::decode_state(&object.body).unwrap_or_default();

@@ -22,7 +22,7 @@ use edge_stages::background::suspension::{KEY_NAME, MAX_WAIT, SuspendedResponse}
 use edge_stages::background::{locator_id, saved_id};
 use edge_stages::store::bucket::tenants::SUSPENDED;
 use edge_stages::store::lookup::{Lookup, LookupError};
-use edge_stages::store::{CLAIM, COPIES, REQUEST, parse_key};
+use edge_stages::store::{CLAIM_SUFFIX, COPIES_SUFFIX, REQUEST_SUFFIX, parse_pending_key};
 use prometheus_client::metrics::gauge::Gauge;
 use wire::call::SessionOwner;
 use wire::responses::{StoreRecord, StoredTurn, UpstreamCopy};
@@ -104,11 +104,11 @@ async fn take(edge: &Arc<Edge>, jobs: &Arc<SavedJobs>, before: &FirstSeen) -> io
     let mut expired = Vec::new();
     let mut claims = 0;
     for key in versions.keys() {
-        let Some((tenant, saved_at)) = parse_key(key) else { continue };
-        if !key.ends_with(REQUEST) {
+        let Some((tenant, saved_at)) = parse_pending_key(key) else { continue };
+        if !key.ends_with(REQUEST_SUFFIX) {
             let has_request =
                 key.rsplit_once('@').is_some_and(|(request, _end)| versions.contains_key(request));
-            let is_needed = has_request || key.ends_with(COPIES);
+            let is_needed = has_request || key.ends_with(COPIES_SUFFIX);
             expired.extend((!is_needed && storage.now().since(saved_at) >= MAX_WAIT).then(|| key.clone()));
             continue;
         }
@@ -117,7 +117,7 @@ async fn take(edge: &Arc<Edge>, jobs: &Arc<SavedJobs>, before: &FirstSeen) -> io
         if is_waiting || jobs.is_held(key) || claims >= MAX_CLAIMS || edge.why_not_ready().is_some() {
             continue;
         }
-        let claim_key = format!("{key}{}", CLAIM);
+        let claim_key = format!("{key}{CLAIM_SUFFIX}");
         let version = versions.get(&claim_key).cloned().flatten();
         if let Some(version) = &version {
             let entry = (key.clone(), version.clone());

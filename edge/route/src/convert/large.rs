@@ -18,7 +18,7 @@ use super::repair::HistoryRepair;
 use super::write::SerializedCall;
 use super::{Attachment, BoundedModel, ParseError, ParsedCall};
 use crate::arrival::Arrival;
-use crate::upload::is_mentioned;
+use crate::upload::may_name_end_user;
 
 /// The limits of a body that is indexed, read and passed through on a worker.
 const MAX_INLINE_BYTES: usize = 2 << 20;
@@ -91,7 +91,7 @@ pub async fn read_tensors(
     let json = json.clone();
     let reading = host.compute_if_large(json.body().len(), move || {
         // The search for the user would otherwise index the body on a worker.
-        if is_mentioned(json.body()) {
+        if may_name_end_user(json.body()) {
             let _indexed = json.root();
         }
         super::read_buffered(&target, &headers, json.body().clone(), Some(&owner)).map(Box::new)

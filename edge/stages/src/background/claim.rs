@@ -19,7 +19,7 @@ use runtime::{Lock, StopToken};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use crate::store::storage::Precondition;
-use crate::store::{CLAIM, PAYER, ResponseStore};
+use crate::store::{CLAIM_SUFFIX, PAYER, ResponseStore};
 
 pub const TAKEOVER: Duration = Duration::from_secs(20);
 const VALIDITY: Duration = Duration::from_secs(15);
@@ -175,7 +175,7 @@ impl Keeper {
         if is_removed || self.lease.borrow().is_valid(store.node.host.now()) {
             let payer = (is_removed && released.borrow().is_payer).then_some(PAYER);
             let keys: Vec<_> =
-                payer.into_iter().chain([CLAIM]).map(|end| format!("{}{end}", self.key)).collect();
+                payer.into_iter().chain([CLAIM_SUFFIX]).map(|end| format!("{}{end}", self.key)).collect();
             drop(store.storage.delete(&keys).await);
         }
         held.lock().remove(&self.key);
@@ -199,7 +199,7 @@ impl Keeper {
         let store = &self.jobs.store;
         let storage = &store.storage;
         let host = &store.node.host;
-        let key = format!("{}{CLAIM}", self.key);
+        let key = format!("{}{CLAIM_SUFFIX}", self.key);
         let token = format!("{} {:x} ", store.node.name, host.random_u64());
         while !matches!(*self.lease.borrow(), Lease::Unlimited | Lease::Lost) {
             let began = host.now();

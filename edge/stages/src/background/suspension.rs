@@ -29,7 +29,7 @@ use wire::responses::{StoreRecord, UpstreamCopy};
 use super::claim::{Claim, DrainPermit};
 use super::{BackgroundResponses, locator_id, saved_id};
 use crate::store::storage::Precondition;
-use crate::store::{REQUEST, new_key, sealed};
+use crate::store::{REQUEST_SUFFIX, new_pending_key, sealed};
 
 /// A saved response of this age fails if it cannot be resumed.
 pub const MAX_WAIT: Duration = Duration::from_secs(86_400);
@@ -170,7 +170,7 @@ impl Suspension {
         node.masking_keys.wait_for_delivery(host).await;
         let Some(body) = sealed::encrypt(node, &tenant, text) else { return Ok(()) };
 
-        let key = new_key(host, &tenant, REQUEST);
+        let key = new_pending_key(host, &tenant, REQUEST_SUFFIX);
         let writing = async {
             let claim = jobs.claim(&key, None, Arc::clone(&self.awaited)).await;
             let claim = claim.ok_or_else(|| io::Error::other("the claim was not written"))?;

@@ -1,7 +1,7 @@
 //! The content log: the redacted texts of a tenant's calls, on the disk of the edge that received them.
 //!
 //! A call only [`collect`]s its texts. One task redacts and writes them; when its queue is full, entries are dropped and
-//! counted. [`segments`] has the files, and [`search`] reads them.
+//! counted. [`segments`] has the files, and [`ContentLogger::search`] reads them.
 
 mod collect;
 mod segments;

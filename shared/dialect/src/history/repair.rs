@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde_json::json;
 use wire::catalog::Dialect;
 
-use super::{DUPLICATE_ID, HistoryTarget, NOT_SENT_BACK, STAND_IN, conversation_path};
+use super::{DUPLICATE_ID, HistoryTarget, NOT_SENT_BACK, PICTURE_STAND_IN, conversation_path};
 use crate::canon::{ChatCall, ChatRole, ChatTurn, ContentPart, LossReport, ToolCall, ToolResult};
 
 /// The result of a tool call that the client did not answer. It has fewer tokens than the call's JSON syntax has bytes, so
@@ -129,7 +129,7 @@ impl Repair<'_> {
                     has_calls = true;
                 }
                 ContentPart::Media(media) if self.target.dialect != Dialect::Gemini => {
-                    *part = ContentPart::Text { text: STAND_IN.to_owned(), cache: media.cache };
+                    *part = ContentPart::Text { text: PICTURE_STAND_IN.to_owned(), cache: media.cache };
                     self.report(NOT_SENT_BACK);
                 }
                 _other => {}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::bundle::ReasoningBundle;
-use super::{HistoryTarget, to_markdown};
+use super::{HistoryTarget, picture_to_markdown};
 use crate::ClientApi;
 use crate::canon::{ChatEvent, ChatResponse, ContentPart, PartDelta, PartStart, signature};
 
@@ -77,7 +77,7 @@ impl ResponseTagger {
                         self.sign_call(&mut pending, &mut call.id, &mut call.signature);
                     }
                     ContentPart::Media(media) if self.needs_pictures_as_text() => {
-                        *part = ContentPart::text(to_markdown(media));
+                        *part = ContentPart::text(picture_to_markdown(media));
                     }
                     _other => {}
                 }
@@ -126,7 +126,8 @@ impl ResponseTagger {
                 if self.needs_pictures_as_text() =>
             {
                 write(&ChatEvent::Open { choice, part, opening: PartStart::Text });
-                *event = ChatEvent::Delta { choice, part, delta: PartDelta::Text(to_markdown(media)) };
+                *event =
+                    ChatEvent::Delta { choice, part, delta: PartDelta::Text(picture_to_markdown(media)) };
             }
             ChatEvent::Delta { part, delta, .. } => match (pending.open.get_mut(part), delta) {
                 (Some((text, _)), PartDelta::Text(more)) if self.carrier.is_some() => append(text, more),

@@ -18,7 +18,7 @@ use wire::catalog::{Operation, Transport};
 
 use super::{AttemptProgress, ExchangeError, UpstreamAttempt};
 use crate::call::source::{DeadlineTimer, RawBody};
-use crate::call::{large, read_fields, request};
+use crate::call::{large, read_form_fields, request};
 use crate::credential::{AccessTokenError, RequestAuth};
 use crate::forward::DEADLINE_GRACE;
 use crate::payload::{OutgoingBody, UploadProgress};
@@ -185,7 +185,7 @@ impl UpstreamAttempt<'_> {
     ) -> Result<Payload, ExchangeError> {
         let needs_buffer = self.body.is_one_shot() || permit.credential().is_some_and(Credential::signs_body);
         let body = if needs_buffer { self.buffer_body().await?.into() } else { self.body.clone() };
-        let fields = read_fields(parser, &body).await.ok_or_else(unreadable_upload)?;
+        let fields = read_form_fields(parser, &body).await.ok_or_else(unreadable_upload)?;
         validator.check_form(&fields).map_err(|violation| invalid_input(&violation))?;
         Ok(body)
     }

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use runtime::Environment;
 use settings::{CollectorConfig, OtlpProtocol};
 
-use super::PATH;
+use super::GRPC_PATH;
 
 /// The default, and the limit of the exporter itself.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ impl CollectorTarget {
     fn new(config: CollectorConfig, protocol: OtlpProtocol) -> Self {
         let url = match protocol {
             OtlpProtocol::Http => config.traces_url(),
-            OtlpProtocol::Grpc => [&config.endpoint, PATH].concat(),
+            OtlpProtocol::Grpc => [&config.endpoint, GRPC_PATH].concat(),
         };
         Self { config, protocol, url }
     }
@@ -158,7 +158,7 @@ mod tests {
             ("SDK_DISABLED=TRUE", table.as_ref(), ""),
         ] {
             let url = CollectorTarget::resolve(&environment(variables), table).map(|target| target.url);
-            assert_eq!(url.unwrap_or_default().replace(PATH, " by gRPC"), expected, "{variables}");
+            assert_eq!(url.unwrap_or_default().replace(GRPC_PATH, " by gRPC"), expected, "{variables}");
         }
     }
 

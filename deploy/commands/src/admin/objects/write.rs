@@ -9,8 +9,8 @@ use settings::{SettingError, escape_controls};
 use wire::catalog::{ObjectId, ObjectKind};
 
 use super::{
-    all, cell, existing_name, fetch, fields, finish, has_any, merge_lists, parse_id, providers, resolve_name,
-    tenants, usage_error,
+    all, cell, existing_name, fetch, fields, finish, has_lists, merge_lists, parse_id, providers,
+    resolve_name, tenants, usage_error,
 };
 use crate::admin::{edit, guardrails, mcp, placement};
 use crate::args::objects::{FlagEffect, Noun, WriteArgs};
@@ -99,7 +99,7 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
         && !cell(&fetch(admin, kind, &name).await?, fields::PLACEMENT).is_empty();
     let mut fields = fields::of_flags(kind, options, was_placed)?;
     let mut base = given.base.map(Epoch);
-    if !options.is_new && has_any(&fields) {
+    if !options.is_new && has_lists(&fields) {
         base = base.or(Some(current_epoch(admin).await?));
         merge_lists(&mut fields, &fetch(admin, kind, &name).await?);
     }

@@ -10,7 +10,7 @@ use edge_pipeline::services::Edge;
 use edge_stages::background::suspension::SuspendedResponse;
 use edge_stages::store::bucket::tenants::SUSPENDED;
 use edge_stages::store::storage::{Precondition, Storage};
-use edge_stages::store::{CLAIM, COPIES, PAYER, REQUEST, parse_key};
+use edge_stages::store::{CLAIM_SUFFIX, COPIES_SUFFIX, PAYER, REQUEST_SUFFIX, parse_pending_key};
 use serde::{Deserialize, Serialize};
 use wire::codec;
 use wire::control::NodeAddr;
@@ -31,11 +31,11 @@ struct Offer {
 
 impl Offer {
     fn may_move(&self, edge: &Edge, from: &RegionName, to: &RegionName) -> bool {
-        let Some((tenant, _saved_at)) = parse_key(&self.key) else { return false };
+        let Some((tenant, _saved_at)) = parse_pending_key(&self.key) else { return false };
         let is_allowed =
             |job: SuspendedResponse| may_move(residency_of_record(edge, &job.request.locator), from, to);
         // A list of copies has no content.
-        self.key.ends_with(COPIES)
+        self.key.ends_with(COPIES_SUFFIX)
             || SuspendedResponse::decrypt(&edge.node, &tenant, &self.body).is_some_and(is_allowed)
     }
 }
@@ -44,7 +44,7 @@ impl Offer {
 pub(super) async fn list(edge: &Edge, place: ObjectPlace) -> io::Result<Vec<String>> {
     let is_here = edge.responses.bucket.is_some() == (place == ObjectPlace::Bucket);
     let mut keys = if is_here { edge.responses.storage.list(SUSPENDED).await? } else { Vec::new() };
-    keys.retain(|key| key.ends_with(REQUEST) || key.ends_with(COPIES));
+    keys.retain(|key| key.ends_with(REQUEST_SUFFIX) || key.ends_with(COPIES_SUFFIX));
     Ok(keys)
 }
 
@@ -89,7 +89,7 @@ async fn send(edge: &Edge, key: &str, to: &NodeAddr) -> io::Result<()> {
     channel.wait_for(HandoverMessage::Accepted).await?;
     edge.responses.metrics.count_transfer("handed_over");
     storage.delete(&[offer.key]).await?;
-    storage.delete(&[own_payer, vec![format!("{key}{CLAIM}")]].concat()).await
+    storage.delete(&[own_payer, vec![format!("{key}{CLAIM_SUFFIX}")]].concat()).await
 }
 
 /// Takes an offer of `length` bytes from the region `from`.

@@ -18,7 +18,7 @@ use wire::stored::ObjectOwner;
 
 use super::retention::{Retention, SIZES, USES};
 use super::{Bucket, Precondition, WINDOW, tenants};
-use crate::store::{COPIES, MAX_COPIES, copy_of, encode_copies, new_key, storage, table};
+use crate::store::{COPIES_SUFFIX, MAX_COPIES, copy_of, encode_copies, new_pending_key, storage, table};
 
 /// Records with a turn.
 pub(super) const TURNS: &str = "responses/";
@@ -159,7 +159,7 @@ pub(super) async fn erase(bucket: &Bucket, tenant: &TenantId, is_total: bool) ->
     Ok(())
 }
 
-/// Saves the upstreams' copies of the records at `keys` as [`pending`] work.
+/// Saves the upstreams' copies of the records at `keys` as pending work.
 async fn list_copies(bucket: &Bucket, tenant: &TenantId, keys: &[String]) -> io::Result<()> {
     let mut copies = Vec::new();
     for window in keys.chunks(WINDOW) {
@@ -170,7 +170,7 @@ async fn list_copies(bucket: &Bucket, tenant: &TenantId, keys: &[String]) -> io:
         }
     }
     if !copies.is_empty() {
-        let key = new_key(&bucket.node.host, tenant, COPIES);
+        let key = new_pending_key(&bucket.node.host, tenant, COPIES_SUFFIX);
         bucket.put(&key, &encode_copies(&copies)?, Precondition::None).await?;
     }
     Ok(())

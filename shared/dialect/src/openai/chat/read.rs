@@ -90,7 +90,7 @@ fn read_reasoning(
                 body.count("thinking_budget")?.map_or(ReasoningConfig::Adaptive, ReasoningConfig::Budget),
             ),
             object @ Json::Object(_) if matches!(name, "reasoning" | "thinking") => {
-                read_object(ObjectReader::new(name, object)?, losses)?
+                read_reasoning_object(ObjectReader::new(name, object)?, losses)?
             }
             _other if name == "reasoning_effort" => {
                 return Err(ConversionError::new(name, "must be a string"));
@@ -110,7 +110,7 @@ fn read_reasoning(
 }
 
 /// Reads Anthropic's `thinking` or `OpenRouter`'s `reasoning`.
-fn read_object(
+fn read_reasoning_object(
     mut fields: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<Option<ReasoningConfig>, ConversionError> {

@@ -10,7 +10,7 @@ use crate::canon::{
     ChatChoice, ChatResponse, ContentPart, ConversionError, ObjectReader, ReportedUsage, StopReason, ToolCall,
 };
 use crate::openai::{BadResponseError, check_chat};
-use crate::priced_fields::{openai_name, parse_served_tier};
+use crate::priced_fields::{openai_tier_name, parse_served_tier};
 use crate::usage::UsageCounts;
 
 /// Values to use in the client's response when the upstream omits them.
@@ -192,7 +192,7 @@ pub fn write_response(answer: &ChatResponse, stamp: &OpenaiResponseDefaults<'_>)
     });
     if let Some(fields) = body.as_object_mut() {
         fields.extend(usage.as_ref().map(|usage| ("usage".to_owned(), usage_object(usage))));
-        let tier = service_tier.as_deref().or_else(|| usage.as_ref()?.service_tier.map(openai_name));
+        let tier = service_tier.as_deref().or_else(|| usage.as_ref()?.service_tier.map(openai_tier_name));
         fields.extend(tier.map(|tier| ("service_tier".to_owned(), tier.into())));
     }
     body.to_string().into_bytes()

@@ -177,7 +177,7 @@ impl OpenaiStreamWriter {
             && let Some(usage) = &self.usage
         {
             let mut chunk = self.envelope();
-            let tier = usage.service_tier.map(crate::priced_fields::openai_name);
+            let tier = usage.service_tier.map(crate::priced_fields::openai_tier_name);
             chunk.extend(tier.map(|tier| ("service_tier", tier)));
             chunk.insert("choices", Json::Array(vec![]));
             chunk.insert("usage", usage_object(usage).into());
