@@ -479,6 +479,11 @@ async fn the_items_of_an_unstored_response_keep_their_ids_for_its_tenant() {
     let mesh = Mesh::start().await;
     let edge = mesh.edge("here", "", |_| {}).await;
     mesh.server.does(Behaviour::Fail(200, NATIVE));
+    // A lookup waits until the store has loaded. Before that, it records no items.
+    assert_eq!(
+        follow(&edge.caller(), &json!({"id": "resp_none"}), "zero").await.error().1,
+        "previous_response_not_found"
+    );
     let first =
         respond(&edge.caller(), json!({"model": "native", "input": "one", "store": false})).await.json();
     let next = json!({"model": "native", "input": first["output"], "store": false});

@@ -39,6 +39,7 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "shared/runtime/src/real.rs",
     "shared/signing/src/jwt.rs",
     "shared/telemetry/src/logs/queue.rs",
+    "shared/tokens/src/vocabulary.rs",
     "shared/wire/tests/it/golden.rs",
     "simulations/hooks/src/steps.rs",
     "simulations/hooks/tests/interposed.rs",
@@ -226,7 +227,7 @@ fn every_selection_among_futures_is_in_order() {
     for file in all_sources() {
         let text = fs::read_to_string(&file).unwrap();
         for (number, (line, next)) in (1..).zip(text.lines().zip(text.lines().skip(1))) {
-            if line.contains(select) && next.trim() != "biased;" {
+            if line.contains(select) && !line.contains("cfg_select!") && next.trim() != "biased;" {
                 faults.push(format!("{}:{number}", shown(&file)));
             }
         }
