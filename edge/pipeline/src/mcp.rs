@@ -426,7 +426,8 @@ impl McpRequest<'_> {
         let wait = server_wait(steps.len());
         for (server, step) in steps {
             let Some((catalog, state)) = catalogs.get(server).zip(edge.mcp.state(server)) else { continue };
-            let (is_down, link) = (state.last_fetch.borrow().is_down(), self.link(server));
+            let is_down = state.last_fetch.borrow().is_down();
+            let link = self.link(server);
             if is_down && !catalog.is_personal {
                 continue;
             }

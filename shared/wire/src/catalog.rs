@@ -441,7 +441,7 @@ pub struct ProviderNetwork {
     pub proxy: ProxyChoice,
 }
 
-/// Which forward proxy a connection goes through.
+/// The forward proxy of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProxyChoice {
     /// The one that the calling node's environment selects, if any.

@@ -211,7 +211,7 @@ impl ReplicaProblem {
     }
 }
 
-/// What fails at a replica.
+/// The kind of a replica's failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaProblemKind {
@@ -226,7 +226,7 @@ pub enum ReplicaProblemKind {
 }
 
 impl ReplicaProblemKind {
-    /// What happened, as a predicate of the replica.
+    /// The failure, as a phrase that follows the replica's name.
     pub const fn describe(self) -> &'static str {
         match self {
             Self::Dns => "cannot be resolved",
@@ -236,7 +236,7 @@ impl ReplicaProblemKind {
         }
     }
 
-    /// What an operator should do.
+    /// The remedy for an operator.
     pub const fn fix(self) -> &'static str {
         match self {
             Self::Dns => {
@@ -273,7 +273,7 @@ pub struct TargetReport {
     pub queued: BTreeMap<ModelName, u32>,
 }
 
-/// What outcomes are counted for.
+/// The key under which outcomes are counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OutcomeSubject {
     /// The responses that clients get for the name of a model, group or route.
