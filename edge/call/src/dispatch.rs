@@ -18,15 +18,16 @@ mod count;
 mod failure;
 mod first_byte;
 mod hedge;
+mod internal;
 mod mcp;
 mod mutants;
 mod pool_sync;
 mod preview;
+mod probes;
 mod quotes;
 mod relays;
 mod retry;
 mod siblings;
-mod trial;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +39,8 @@ use edge_core::retry::RetryBudget;
 use edge_front::limits::LimitRefusal;
 use edge_front::rejection::Rejection;
 use edge_link::regions::reachability::LinkView;
-use edge_link::regions::silence::AttemptWait;
 use edge_link::regions::{PlannedAttempt, RegionSteering, SteeringContext};
+use edge_route::arrival::origin::CallOrigin;
 use edge_route::context::NodeContext;
 use edge_route::convert::repair::HistoryRepair;
 use edge_route::convert::response::ResponseTranslator;
@@ -163,7 +164,7 @@ impl Dispatcher {
     /// # Errors
     /// [`Rejection`] with the last failure, or because there was no target.
     pub async fn dispatch(
-        &self,
+        self: &Arc<Self>,
         call: &ParsedCall,
         route: &mut CallRoute,
         state: &mut CallState,
@@ -237,7 +238,7 @@ impl Dispatcher {
 
     /// Runs one attempt until its response starts. If a hedge responds first, `planned` is replaced by the hedge.
     async fn attempt(
-        &self,
+        self: &Arc<Self>,
         planned: &mut PlannedAttempt,
         (mut outbound, bound): (Box<OutboundCall>, &CostBound),
         call: &ParsedCall,
@@ -246,7 +247,7 @@ impl Dispatcher {
     ) -> Result<StartedResponse, Box<CallError>> {
         let head = &mut outbound.head;
         head.retries = route.retries_left(&planned.attempt.candidate);
-        self.avoid_failed_relay(&mut planned.attempt, route);
+        self.avoid_failed_relay(&mut planned.attempt, &head.tenant, route);
         state.begin_attempt(&planned.attempt, *bound, outbound.losses);
         route.trace_attempt(planned);
         if !state.record_intent(head.queue_timeout_ms > 0) {
@@ -261,22 +262,21 @@ impl Dispatcher {
             route.score_context(),
         ));
         // A batch provokes refusals and may use a slow tier, which say nothing of what other calls would get.
-        let is_typical = !route.is_pinned() && head.batch_line.is_none();
+        let is_probe = state.view().is_some_and(|open| matches!(open.arrival.origin, CallOrigin::Probe));
+        let is_typical = !route.is_pinned() && head.batch_line.is_none() && !is_probe;
         let scored_attempt = is_typical
             .then(|| self.router.scores.begin(&planned.attempt.candidate, head, route.score_context()))
             .flatten();
         let observed = (route.has_choice() && is_typical)
             .then(|| self.router.standings.begin(&planned.attempt.candidate, call, head));
         let tenant = head.tenant.clone();
-        let wait = self.begin_wait((&planned.attempt, bound), head, call, route);
-        let trial_deadline = wait.as_ref().and_then(AttemptWait::trial_deadline);
-        let may_fail_over = planned.may_fail_over() && self.own_relay_at(&planned.attempt.path).is_none();
-        let mut sent = if may_fail_over || trial_deadline.is_some() {
+        let wait = (!is_probe).then(|| self.begin_wait(&planned.attempt, head, call, route)).flatten();
+        self.start_probes(call, route, state);
+        let mut sent = if planned.may_fail_over() && self.own_relay_at(&planned.attempt.path).is_none() {
             // Boxed, so that calls with no alternative do not carry its state.
             Box::pin(self.send_hedged(
                 (planned, &mut in_flight),
                 (outbound.head, outbound.body),
-                trial_deadline,
                 route,
                 state,
             ))
@@ -309,7 +309,7 @@ impl Dispatcher {
                 .await
             }
             // The provider's health is unknown while another relay may reach it.
-            Err(failed) if self.blame_relay(&planned.attempt, &failed, route) => return Err(failed),
+            Err(failed) if self.blame_relay(&planned.attempt, &tenant, &failed, route) => return Err(failed),
             Err(failed) => Err(failed),
         };
         let outcome = started.as_ref().map(StartedResponse::tail).map_err(AsRef::as_ref);
@@ -323,8 +323,10 @@ impl Dispatcher {
         if let Some(scored_attempt) = scored_attempt {
             scored_attempt.end(outcome);
         }
+        if observed.is_some() || planned.attempt.path.is_provider() {
+            state.watch_output(observed.is_some());
+        }
         if let Some(observed) = observed {
-            state.watch_output();
             self.router.standings.end(observed, &planned.attempt.path, outcome.err());
         }
         if let Some((started, open)) = started.as_mut().ok().zip(state.view()) {
@@ -444,43 +446,6 @@ impl Dispatcher {
         self.egress
             .forward_in_window(&connection, head, body, state.and_then(CallState::progress_mut), batch)
             .await
-    }
-
-    /// Sends a shadow copy: one attempt that neither queues nor touches the retry budget. Its response stays in the target's
-    /// API, because nobody reads it.
-    ///
-    /// # Errors
-    /// The failure's code.
-    pub async fn dispatch_once(
-        &self,
-        call: &ParsedCall,
-        route: &mut CallRoute,
-        state: &mut CallState,
-    ) -> Result<StartedResponse, Code> {
-        let (mut planned, _queue_timeout) = self.next(route).ok_or(Code::NoTarget)?;
-        let bound = *route.bound(&planned.attempt.candidate).ok_or(Code::NoTarget)?;
-        let repair = HistoryRepair::default();
-        let written = call.write_on_pool(&self.host, &planned.attempt.candidate, &bound, repair).await;
-        let target = (&planned.attempt, &bound);
-        let mut outbound = self.outbound(state, call, target, Duration::ZERO, (repair, written)).map_err(
-            |error| match error {
-                OutboundError::DeadlineExceeded => Code::DeadlineExceeded,
-                OutboundError::Unsupported(_) => Code::InvalidRequest,
-            },
-        )?;
-        (outbound.head.purpose, outbound.translation) = (CallPurpose::Shadow, None);
-        // A batch would share its attempts with clients' calls.
-        outbound.head.batch = None;
-        // No client could delete the copy's response.
-        if outbound.head.dialect == wire::catalog::Dialect::Responses && !outbound.head.is_compaction {
-            outbound.body = copies::unstored(&self.host, &outbound.body).await.ok_or(Code::InvalidRequest)?;
-        }
-        let mut failed = match self.attempt(&mut planned, (outbound, &bound), call, route, state).await {
-            Ok(started) => return Ok(started),
-            Err(failed) => failed,
-        };
-        quotes::record_failure(&self.host, &mut failed, call, state).await;
-        Err(failed.failure.code)
     }
 }
 

@@ -219,7 +219,7 @@ impl Drop for PendingRequest<'_> {
 
 /// Counts a request, unless it is a replay or a shadow copy.
 fn record_traffic(CallReporter { node, regions, .. }: &CallReporter, summary: &CallSummary<'_>) {
-    if matches!(summary.end, CallEnd::Replayed) || summary.arrival.shadow_of().is_some() {
+    if matches!(summary.end, CallEnd::Replayed) || summary.arrival.is_internal() {
         return;
     }
     let (model, site) = match summary.target() {

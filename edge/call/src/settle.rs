@@ -48,6 +48,7 @@ use edge_front::limits::LimitRefusal;
 use edge_front::snapshot::budgets::PayingBudget;
 use edge_link::regions::InFlightGuard;
 use edge_route::arrival::Arrival;
+use edge_route::arrival::origin::CallOrigin;
 use edge_route::convert::ParsedCall;
 use edge_route::request::RequestDetails;
 use edge_route::routing::strategy::OutstandingCall;
@@ -75,7 +76,7 @@ pub struct CallState(Option<Box<OpenCall>>);
 /// The data of a call that is not settled yet.
 #[derive(Debug)]
 pub struct OpenCall {
-    services: Arc<Settlement>,
+    pub(crate) services: Arc<Settlement>,
     hooks: CallHooks,
     pub details: RequestDetails,
     pub arrival: Box<Arrival>,
@@ -109,8 +110,10 @@ struct CurrentAttempt {
     progress: CallProgress,
     /// The tail of the last attempt, if a timeout of the client's own ended it before its response.
     timed_out: Option<Box<CallTail>>,
-    /// Whether the response has had no output so far; `None` unless routing needs to know.
+    /// Whether the response has had no output so far; `None` unless routing or the list of problems needs to know.
     is_empty: Option<bool>,
+    /// Whether the call could have used another model.
+    has_choice: bool,
 }
 
 /// What the bill depends on besides the usage that the upstream reports.
@@ -467,7 +470,7 @@ impl OpenCall {
         let receipt = hold.settle(receipt, &bill.actual);
         self.hooks.iter().for_each(|hook| hook.on_settled(&self, &receipt, ended));
         // A continued stream's usage is not one upstream's report, and its interruption is counted already.
-        if self.arrival.shadow_of().is_none() && self.segments.is_none() {
+        if !self.arrival.is_internal() && self.segments.is_none() {
             self.report_to_routing(&receipt);
             self.report_output(&tail);
             self.report_to_rollout(&receipt);
@@ -518,7 +521,11 @@ impl OpenCall {
         let tags = Some(&self.arrival.attribution.tags).filter(|sent| **sent != attributes.tags);
         Receipt {
             request: self.arrival.request,
-            kind: if self.arrival.shadow_of().is_some() { ReceiptKind::Shadow } else { ReceiptKind::Call },
+            kind: match self.arrival.origin {
+                CallOrigin::Shadow(_) => ReceiptKind::Shadow,
+                CallOrigin::Probe => ReceiptKind::Overhead,
+                _ => ReceiptKind::Call,
+            },
             at: self.services.node.host.wall(),
             tenant: principal.tenant.clone(),
             app: principal.app.clone(),
@@ -561,7 +568,12 @@ impl OpenCall {
     /// The budgets that pay for the last attempt's response.
     pub fn payers(&self) -> impl Iterator<Item = &PayingBudget> {
         let attempt = self.attempts.last.as_ref().map(|(attempt, _)| attempt);
-        self.permit.payers.iter().filter(move |payer| attempt.is_none_or(|attempt| payer.pays(attempt)))
+        let pays = if matches!(self.arrival.origin, CallOrigin::Probe) {
+            PayingBudget::pays_overhead
+        } else {
+            PayingBudget::pays
+        };
+        self.permit.payers.iter().filter(move |payer| attempt.is_none_or(|attempt| pays(payer, attempt)))
     }
 }
 

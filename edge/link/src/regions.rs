@@ -72,8 +72,6 @@ pub struct RegionSteering {
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
     /// The models that have stopped answering at a region or provider.
     pub silences: silence::TargetSilences,
-    /// The same for calls whose only target is a hosted model. It affects no routing.
-    pub sole_silences: silence::TargetSilences,
     /// Outcomes of requests and attempts, for the report to central.
     pub outcomes: Lock<OutcomeCounter>,
     pub neighbours: Lock<Neighbours>,
@@ -109,8 +107,7 @@ impl RegionSteering {
             announcements: Lock::default(),
             audit: Lock::default(),
             silent: watch::Sender::default(),
-            silences: silence::TargetSilences::new(host, true),
-            sole_silences: silence::TargetSilences::new(host, false),
+            silences: silence::TargetSilences::new(host),
             outcomes: Lock::default(),
             neighbours: Lock::default(),
             readiness: Lock::default(),

@@ -20,7 +20,6 @@ use edge_route::routing::{self, CallRoute, RoutingContext, rollouts};
 use edge_stages::cache::{CacheSlot, StaleResponse};
 use futures_util::FutureExt as _;
 use http::HeaderValue;
-use upstream::Suspicion;
 
 use crate::cold_start;
 use crate::respond::DispatchFailure;
@@ -77,6 +76,7 @@ pub(crate) async fn avoid_hang(
     route: &mut CallRoute,
     state: &mut CallState,
 ) -> Option<Result<StartedResponse, DispatchFailure>> {
+    edge.dispatcher.start_probes(call, route, state);
     let rejection = Rejection::new(Code::UpstreamTimeout, "The model has stopped answering.");
     let result = fall_back(edge, slot, call, route, state, rejection).await;
     let has_failed = result.as_ref().is_err_and(|failure| failure.stale.is_none());
@@ -111,7 +111,7 @@ async fn try_fallback_model(
     let notices = notices?;
     let mut started = match edge.dispatcher.dispatch(call, &mut route, state).await {
         // A call rather waits for a model of its own route, or tries those that only seem to hang.
-        Err(error) if failed.awaited_model().is_none() && failed.hang != Suspicion::Avoid => {
+        Err(error) if failed.awaited_model().is_none() && !failed.skips_hung => {
             route.mark_last_resort();
             cold_start::serve(edge, call, &mut route, state, error).boxed().await.ok()?
         }

@@ -56,7 +56,6 @@ use edge_stages::idempotency::{ClaimGuard, ClaimOutcome};
 use edge_stages::references::ResponseRecorder;
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use runtime::BoxFuture;
-use upstream::Suspicion;
 use wire::catalog::Operation;
 
 use respond::continuer::StreamContinuer;
@@ -176,7 +175,7 @@ impl AdmittedCall {
     /// Tries the call's targets, then its fallbacks, and checks the start of the response.
     async fn dispatch(self, edge: &Arc<Edge>) -> Dispatched {
         let Self { mut call, mut route, mut state, guard, slot } = self;
-        if route.hang == Suspicion::Avoid
+        if route.skips_hung
             && let Some(result) =
                 boxed(|| fallback::avoid_hang(edge, slot.clone(), &mut call, &mut route, &mut state)).await
         {
@@ -186,7 +185,7 @@ impl AdmittedCall {
         let (result, continuer) = match edge.dispatcher.dispatch(&call, &mut route, &mut state).await {
             Ok(mut started) => {
                 // The continuation of a stream has no last resort.
-                route.hang = Suspicion::None;
+                route.skips_hung = false;
                 if route.is_last_resort() {
                     fallback::mark_last_resort(edge, &mut started);
                 }
@@ -245,7 +244,7 @@ async fn recover(
         Err(DispatchFailure { rejection, stale: None }) if route.awaited_model().is_some() => rejection,
         result => return (result, None),
     };
-    route.hang = Suspicion::None;
+    route.skips_hung = false;
     match cold_start::serve(edge, &mut call, &mut route, state, error).boxed().await {
         Ok(mut started) => {
             if route.is_last_resort() {

@@ -171,6 +171,11 @@ impl Arrival {
         if let CallOrigin::Verification(tap) = &self.origin { Some(tap) } else { None }
     }
 
+    /// Whether no client waits for the call, because it is a shadow copy or a probe.
+    pub const fn is_internal(&self) -> bool {
+        matches!(self.origin, CallOrigin::Shadow(_) | CallOrigin::Probe)
+    }
+
     /// The request of which this call is a shadow copy.
     pub const fn shadow_of(&self) -> Option<RequestId> {
         if let CallOrigin::Shadow(original) = self.origin { Some(original) } else { None }

@@ -51,6 +51,7 @@ use filters::{Candidates, ExclusionReason};
 use scores::ScoreContext;
 
 pub use call_route::CallRoute;
+pub use next_attempt::DoubtedTarget;
 pub use router::Router;
 
 /// The reason why a call has no target.
@@ -181,7 +182,7 @@ fn route(context: &RoutingContext<'_>) -> Result<Box<CallRoute>, RouteError> {
     match substitutes::route_over(with_canaries.as_ref().unwrap_or(resolved_route), context) {
         Ok(mut route) => {
             route.rollouts = rollouts;
-            route.hang = last_resort::advise_on_hang(&route, context);
+            last_resort::skip_hung_targets(&mut route, context);
             Ok(route)
         }
         Err(error) => last_resort::route_after(error, resolved_route, context),
@@ -306,8 +307,11 @@ fn route_among(
     let standings = &router.standings;
     let in_outage = outages::demoted(left.models(), context);
     let others = || left.models().filter(|candidate| !in_outage.contains(&candidate.index));
-    let mut demoted =
-        if has_choice { standings.demoted(others(), &caller.principal().tenant) } else { Vec::new() };
+    let (mut demoted, doubted) = if has_choice {
+        standings.demoted(others(), &caller.principal().tenant, call)
+    } else {
+        Default::default()
+    };
     demoted.extend(&in_outage);
     let bounds = left.into_permitted();
     let issuers = issuers::IssuerState::of(&resolved_route, context);
@@ -340,7 +344,8 @@ fn route_among(
         is_downgraded: false,
         downgrade: DowngradeKinds::default(),
         is_last_resort: false,
-        hang: upstream::Suspicion::None,
+        skips_hung: false,
+        doubted,
         learning,
         region: router.node.region.clone(),
         at: arrival.at,

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::{Code, ModelName, Mono, Priority, RequestId};
+use base::{ModelName, Mono, Priority, RequestId};
 use bytes::Bytes;
 use edge_call::admission::Admission;
 use edge_call::admission::shadow::ShadowRefusal;
-use edge_call::dispatch::{Dispatcher, RemainingBody, StartedResponse};
+use edge_call::dispatch::Dispatcher;
 use edge_call::settle::{CallHook, CallState, OpenCall, Settlement};
 use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
 use edge_front::snapshot::Principal;
@@ -26,10 +26,9 @@ use edge_route::request::{CallRequest, RequestDetails};
 use edge_route::routing::{self, CallRoute, RouteError, Router, RoutingContext};
 use runtime::Lock;
 use telemetry::metrics::{ShadowMeasures, ShadowMetrics};
-use wire::call::CallTail;
 use wire::catalog::Model;
 use wire::catalog::policy::ShadowTraffic;
-use wire::ledger::{Outcome, Receipt};
+use wire::ledger::Receipt;
 
 /// The largest request body that is copied, in bytes.
 const MAX_BODY_BYTES: usize = 1 << 20;
@@ -204,15 +203,12 @@ impl ShadowCopy {
     async fn run(self, sender: &ShadowSender) {
         let model = self.candidate.model.name.clone();
         let metrics = &sender.node.metrics.shadow;
-        let (call, mut route, mut state) = match self.admit(sender).await {
+        let (call, mut route, state) = match self.admit(sender).await {
             Ok(admitted) => admitted,
             Err(reason) => return metrics.sampled(&model, reason.as_str()),
         };
         metrics.sampled(&model, "sent");
-        match sender.dispatcher.dispatch_once(&call, &mut route, &mut state).await {
-            Ok(started) => discard(sender, started, state).await,
-            Err(code) => state.settle_failure(code, code.status()),
-        }
+        let _failed = sender.dispatcher.send_once(None, &call, &mut route, state).await;
     }
 
     async fn admit(
@@ -242,7 +238,7 @@ impl ShadowCopy {
             &RoutingContext::new(&sender.router, arrival, caller, &call, &details.route_trace),
         )
         .map_err(|error| reason_without_route(&error))?;
-        let permit = sender.admission.admit_shadow(&request, &call, &route).await?;
+        let permit = sender.admission.admit_internal(&request, &call, &route).await?;
         let (state, _headers) =
             sender.settlement.open(request, &call, permit, vec![Arc::new(ShadowRole::Copy(pair))]);
         Ok((call, route, state))
@@ -269,34 +265,6 @@ fn is_busy(sender: &ShadowSender) -> bool {
 
 const fn reason_without_route(error: &RouteError) -> DropReason {
     if error.budget().is_some() { DropReason::Budget } else { DropReason::Ineligible }
-}
-
-/// Reads a copy's response to its end, counting it as a relay would, and settles the copy.
-async fn discard(
-    sender: &ShadowSender,
-    StartedResponse { status, start, rest, .. }: StartedResponse,
-    mut state: CallState,
-) {
-    let now = sender.node.host.now();
-    state.on_response_started(status, now);
-    if !start.is_empty() {
-        state.on_chunk_sent(start.len(), now);
-    }
-    let tail = match rest {
-        RemainingBody::Ended(tail) => {
-            state.count_buffered(&start, &tail);
-            tail
-        }
-        RemainingBody::Streaming(mut body) => loop {
-            let Some(chunk) = body.next().await else { break body.tail() };
-            let now = sender.node.host.now();
-            state.on_chunk_sent(chunk.len(), now);
-            if state.on_events(&chunk, now).is_some() {
-                break CallTail { outcome: Outcome::Cut, code: Some(Code::BudgetExceeded), ..body.tail() };
-            }
-        },
-    };
-    state.settle(tail);
 }
 
 /// A call's side of a [`ShadowPair`].

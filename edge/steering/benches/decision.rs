@@ -96,7 +96,7 @@ fn router(schedule: &PlanState, rng: &mut Rng) -> PoolRouter {
             0,
         );
     }
-    router.tick(schedule, NOW, 0);
+    router.tick(schedule, None, NOW, 0);
     for _ in 0..256 {
         let call = call(rng);
         if let Ok(decision) = router.decide(&call, schedule, NOW, rng.u128(..)) {

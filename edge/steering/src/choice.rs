@@ -114,7 +114,7 @@ impl PoolRouter {
         // A region that is suspect or recovering still comes before a provider, which costs money.
         let is_usable = |target: &&SiteTarget| {
             (eligible - call.tried).contains(target.site)
-                && target.breaker.status() != SiteStatus::Latched
+                && target.health.status() != SiteStatus::Latched
                 && !schedule.has_active_order(target.site, now)
         };
         let target = regions().find(is_open).or_else(|| regions().find(is_usable));
@@ -172,8 +172,8 @@ impl PoolRouter {
         let mut down = 0.0;
         for target in self.among(eligible) {
             let order = schedule.share(target.site, now);
-            let share = target.breaker.share(now);
-            if order <= 0.0 || target.breaker.status() == SiteStatus::Latched {
+            let share = target.health.share(now);
+            if order <= 0.0 || target.health.status() == SiteStatus::Latched {
                 continue;
             }
             let replicas = f64::from(target.replicas());
@@ -185,7 +185,7 @@ impl PoolRouter {
             };
             add(&mut permitted, true);
             add(&mut live, share > 0.0);
-            add(&mut reachable, share > 0.0 || target.breaker.is_reachable());
+            add(&mut reachable, share > 0.0 || target.health.is_reachable());
             let holds = call.cached.holder() == Some(target.site);
             let stays = if schedule.has_active_order(target.site, now) {
                 call.cached.leaves_at(target.site).unwrap_or(sample) < order
@@ -195,7 +195,7 @@ impl PoolRouter {
             add(&mut ordered, stays && now >= target.paced_until);
             add(
                 &mut trusted,
-                sample < share || (holds && target.breaker.is_responding() && !target.is_silent),
+                sample < share || (holds && target.health.is_responding() && !target.is_silent),
             );
         }
         if down * 2.0 > all && call.priority == Priority::Batch && !live.is_empty() {
@@ -222,7 +222,7 @@ fn weights<'a>(schedule: &'a PlanState, call: &SteeringRequest, closed: SiteSet)
 
 fn should_explore(target: &SiteTarget, fraction: f64, now: Mono) -> bool {
     let share = if target.profile.rates.is_some() { EXPLORE_SHARE_PROVIDER } else { EXPLORE_SHARE };
-    fraction < share && target.breaker.status() == SiteStatus::Up && !target.correction.is_recent(now)
+    fraction < share && target.health.status() == SiteStatus::Up && !target.correction.is_recent(now)
 }
 
 fn margin(challenger: &SiteTarget, now: Mono) -> f64 {

@@ -1,19 +1,13 @@
-//! The circuit breaker for one pool at one site: up, suspect, down, probing, ramping.
+//! The health of one pool at one site: the evidence for its circuit breaker, and its share of traffic while that is closed.
 //!
 //! Slowness and missing reports only make a site suspect. It goes down through failures, its own report, or central's
 //! verdict. Every state except the latch ends by time or by periodic probes, so a lost probe blocks nothing.
 
 use std::time::Duration;
 
-use base::{Backoff, Mono};
-use upstream::{BreakerOutcome, OutcomeWindow, TripReason};
+use base::Mono;
+use upstream::{BreakerOutcome, CircuitBreaker, OutcomeWindow, TripReason};
 use wire::regions::SiteStatus;
-
-/// How long a site stays down before it is probed.
-const DOWN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(5), cap: Duration::from_secs(300) };
-
-/// Failed probes double the hold only up to this round (20 s), because probes cost clients nothing.
-const PROBE_ROUNDS: u32 = 2;
 
 /// A site that trips three times within this time stays down for the same time.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
@@ -36,9 +30,9 @@ const REGAIN: Duration = Duration::from_secs(5);
 /// Duration of the ramp-up after recovery, while caches are cold.
 const RAMP: Duration = Duration::from_secs(60);
 
-/// An input to the state machine of a `SiteBreaker`.
+/// Evidence on a site, or an operator's order.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum BreakerEvent {
+pub(crate) enum SiteEvent {
     /// The outcome of a call or probe, and its start time.
     Outcome(BreakerOutcome, Mono),
     /// The site is slow or its reports are missing.
@@ -54,53 +48,69 @@ pub(crate) enum BreakerEvent {
     Release,
 }
 
-/// The circuit breaker of one pool at one site.
+/// The health of one pool at one site.
 #[derive(Clone, Debug)]
-pub(crate) struct SiteBreaker {
-    status: SiteStatus,
-    since: Mono,
-    /// When the status may end by time alone. While up, when the site has regained all its traffic.
-    until: Mono,
+pub(crate) struct SiteHealth {
+    breaker: CircuitBreaker,
+    /// Why the site gets less than its traffic although the breaker is closed, and until when at least.
+    reduction: Option<(Reduction, Mono)>,
     window: OutcomeWindow,
+    /// The successes since the last failure, trip or suspicion.
     successes: u32,
-    round: u32,
     /// The times of the last trips, oldest first.
     trips: [Option<Mono>; 3],
-    next_probe: Mono,
+    next_suspect_probe: Mono,
+    /// Whether the open breaker has had a probe.
+    is_probed: bool,
     is_reachable: bool,
-    /// The site is down only until its link returns, and has not tripped yet.
-    is_in_gap: bool,
+    /// Since when the site is down only until its link returns.
+    gap: Option<Mono>,
     gap_ended: Option<Mono>,
 }
 
-impl SiteBreaker {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reduction {
+    Suspect,
+    /// After suspicion or a gap.
+    Regaining,
+    /// After a trip.
+    Ramping,
+}
+
+impl SiteHealth {
     pub(crate) fn new(slow: Duration) -> Self {
         Self {
-            status: SiteStatus::Up,
-            since: Mono::ZERO,
-            until: Mono::ZERO,
+            breaker: CircuitBreaker::default(),
+            reduction: None,
             window: OutcomeWindow::new(slow),
             successes: 0,
-            round: 0,
             trips: [None; 3],
-            next_probe: Mono::ZERO,
+            next_suspect_probe: Mono::ZERO,
+            is_probed: false,
             is_reachable: true,
-            is_in_gap: false,
+            gap: None,
             gap_ended: None,
         }
     }
 
     pub(crate) const fn status(&self) -> SiteStatus {
-        self.status
+        match self.reduction {
+            _ if self.breaker.is_latched() => SiteStatus::Latched,
+            _ if self.is_down() && self.is_probed => SiteStatus::Probing,
+            _ if self.is_down() => SiteStatus::Down,
+            Some((Reduction::Suspect, _)) => SiteStatus::Suspect,
+            Some((Reduction::Ramping, _)) => SiteStatus::Ramping,
+            Some((Reduction::Regaining, _)) | None => SiteStatus::Up,
+        }
     }
 
     pub(crate) const fn is_down(&self) -> bool {
-        matches!(self.status, SiteStatus::Down | SiteStatus::Probing)
+        self.breaker.tripped().is_some()
     }
 
     /// Whether the site is down, and not only for a gap that is too short to tell central of.
     pub(crate) fn is_reportable(&self, now: Mono) -> bool {
-        self.is_down() && !(self.is_in_gap && now < self.since + UNREPORTED_GAP)
+        self.is_down() && self.gap.is_none_or(|since| now >= since + UNREPORTED_GAP)
     }
 
     /// Whether the last known outcome was anything but a transport failure.
@@ -108,95 +118,85 @@ impl SiteBreaker {
         self.is_reachable
     }
 
+    /// Whether the site is in service and its last call or probe did not fail, however slow it was.
+    pub(crate) const fn is_responding(&self) -> bool {
+        self.breaker.is_closed() && self.window.consecutive_failures() == 0
+    }
+
     /// The share of its normal traffic that the site gets, from 0 to 1.
     pub(crate) fn share(&self, now: Mono) -> f64 {
-        match self.status {
-            SiteStatus::Up if now >= self.until => 1.0,
-            SiteStatus::Up => now.since(self.since).div_duration_f64(REGAIN).max(SUSPECT_SHARE),
-            SiteStatus::Suspect => SUSPECT_SHARE,
-            SiteStatus::Ramping if base::mutant!(ReturnUnramped) => 1.0,
-            SiteStatus::Ramping => (1.0 - self.until.since(now).div_duration_f64(RAMP)).max(0.1),
-            SiteStatus::Down | SiteStatus::Probing | SiteStatus::Latched => 0.0,
+        let rising =
+            |until: Mono, span, least: f64| (1.0 - until.since(now).div_duration_f64(span)).max(least);
+        match self.reduction {
+            _ if !self.breaker.is_closed() => 0.0,
+            Some((Reduction::Suspect, _)) => SUSPECT_SHARE,
+            Some((Reduction::Regaining, until)) => rising(until, REGAIN, SUSPECT_SHARE),
+            Some((Reduction::Ramping, until)) if !base::mutant!(ReturnUnramped) => rising(until, RAMP, 0.1),
+            Some((Reduction::Ramping, _)) | None => 1.0,
         }
     }
 
     pub(crate) fn take_probe(&mut self, now: Mono) -> bool {
-        let pause = match self.status {
-            SiteStatus::Suspect if self.successes < RECOVERY_SUCCESSES => Duration::from_millis(200),
-            SiteStatus::Probing if self.successes < RECOVERY_SUCCESSES => Duration::from_secs(1),
-            SiteStatus::Probing => Duration::from_secs(5),
-            SiteStatus::Up
-            | SiteStatus::Suspect
-            | SiteStatus::Down
-            | SiteStatus::Ramping
-            | SiteStatus::Latched => return false,
-        };
-        let due = now >= self.next_probe;
-        if due {
-            self.next_probe = now + pause;
+        let needs_successes = self.successes < RECOVERY_SUCCESSES;
+        if self.status() == SiteStatus::Suspect && needs_successes && now >= self.next_suspect_probe {
+            self.next_suspect_probe = now + Duration::from_millis(200);
+            return true;
         }
-        due
+        let is_due = self.breaker.take_probe(Duration::from_secs(if needs_successes { 1 } else { 5 }), now);
+        self.is_probed |= is_due;
+        is_due
     }
 
-    pub(crate) fn handle(&mut self, event: BreakerEvent, now: Mono, random: u64) {
+    pub(crate) fn handle(&mut self, event: SiteEvent, now: Mono, random: u64) {
         match event {
-            BreakerEvent::Latch => self.enter(SiteStatus::Latched, Duration::ZERO, now),
-            BreakerEvent::Release if self.share(now) <= 0.0 => {
-                (self.trips, self.round) = ([None; 3], 0);
-                self.enter(SiteStatus::Probing, Duration::ZERO, now);
+            SiteEvent::Latch => {
+                self.breaker.latch();
+                self.gap = None;
             }
-            BreakerEvent::ReportedDown if self.share(now) > 0.0 || self.is_in_gap => {
+            SiteEvent::Release if !self.breaker.is_closed() => {
+                self.breaker.reset(now);
+                self.breaker.open_until(TripReason::SiteDown, now, now);
+                (self.trips, self.successes, self.gap) = ([None; 3], 0, None);
+            }
+            SiteEvent::ReportedDown if self.breaker.is_closed() || self.gap.is_some() => {
                 self.is_reachable = false;
                 self.trip(now, random);
             }
-            BreakerEvent::LinkLost if self.share(now) > 0.0 => self.lose_link(now, random),
-            BreakerEvent::ReportedUp if self.is_in_gap => {
-                self.window.clear();
-                self.is_reachable = true;
-                self.gap_ended = Some(now);
-                self.enter(SiteStatus::Up, REGAIN, now);
+            SiteEvent::LinkLost if self.breaker.is_closed() => self.lose_link(now, random),
+            SiteEvent::ReportedUp if self.gap.is_some() => {
+                (self.is_reachable, self.gap, self.gap_ended) = (true, None, Some(now));
+                self.close(Reduction::Regaining, now + REGAIN, now);
             }
-            BreakerEvent::Release
-            | BreakerEvent::ReportedDown
-            | BreakerEvent::ReportedUp
-            | BreakerEvent::LinkLost => {}
-            BreakerEvent::Tick if self.is_in_gap && now >= self.until => self.trip(self.since, random),
-            BreakerEvent::Outcome(outcome, began) => self.record(outcome, began, now, random),
-            BreakerEvent::Suspected => self.suspect(now),
-            BreakerEvent::Tick => self.advance(now),
+            SiteEvent::Release | SiteEvent::ReportedDown | SiteEvent::ReportedUp | SiteEvent::LinkLost => {}
+            SiteEvent::Outcome(outcome, began) => self.record(outcome, began, now, random),
+            SiteEvent::Suspected => self.suspect(now),
+            SiteEvent::Tick => self.advance(now, random),
         }
     }
 
     fn lose_link(&mut self, now: Mono, random: u64) {
         self.is_reachable = false;
-        if self.status == SiteStatus::Ramping || self.gap_ended.is_some_and(|at| now < at + MIN_STABLE) {
+        if self.status() == SiteStatus::Ramping || self.gap_ended.is_some_and(|at| now < at + MIN_STABLE) {
             return self.trip(now, random);
         }
-        self.enter(SiteStatus::Down, MAX_GAP, now);
-        self.is_in_gap = true;
+        self.breaker.open_until(TripReason::SiteDown, now + MAX_GAP, now);
+        (self.gap, self.successes) = (Some(now), 0);
     }
 
     fn record(&mut self, outcome: BreakerOutcome, began: Mono, now: Mono, random: u64) {
-        if began < self.since && !matches!(self.status, SiteStatus::Up | SiteStatus::Suspect) {
+        if !self.breaker.is_current(began) {
             return;
         }
         let is_success = matches!(outcome, BreakerOutcome::Responded(_));
         self.is_reachable = outcome != BreakerOutcome::Unreachable;
-        self.successes = if is_success { self.successes.saturating_add(1) } else { 0 };
-        match self.status {
-            SiteStatus::Probing if !is_success => {
-                self.enter(SiteStatus::Down, DOWN_BACKOFF.delay(self.round.min(PROBE_ROUNDS), random), now);
-                self.round = self.round.max(PROBE_ROUNDS);
-            }
-            SiteStatus::Down | SiteStatus::Probing | SiteStatus::Latched => {}
-            SiteStatus::Up | SiteStatus::Suspect | SiteStatus::Ramping => self.evaluate(outcome, now, random),
+        if self.breaker.is_closed() {
+            self.successes = if is_success { self.successes.saturating_add(1) } else { 0 };
+            self.evaluate(outcome, now, random);
+        } else if self.is_probed && is_success {
+            self.successes = self.successes.saturating_add(1);
+        } else if self.is_probed {
+            self.reopen(now, random);
         }
-    }
-
-    /// Whether the site is in service and its last call or probe did not fail, however slow it was.
-    pub(crate) fn is_responding(&self) -> bool {
-        matches!(self.status, SiteStatus::Up | SiteStatus::Suspect | SiteStatus::Ramping)
-            && self.window.consecutive_failures() == 0
     }
 
     fn evaluate(&mut self, outcome: BreakerOutcome, now: Mono, random: u64) {
@@ -212,7 +212,7 @@ impl SiteBreaker {
             counts.calls >= 20 && counts.failures >= 3 && counts.failures * 100 > counts.calls * percent
         };
         if matches!(trip, Some(TripReason::Consecutive | TripReason::FailureShare))
-            || (self.status == SiteStatus::Ramping && fails_over(5))
+            || (self.status() == SiteStatus::Ramping && fails_over(5))
         {
             self.trip(now, random);
         } else if trip.is_some() || self.window.consecutive_failures() >= 2 || fails_over(10) {
@@ -221,37 +221,48 @@ impl SiteBreaker {
     }
 
     fn suspect(&mut self, now: Mono) {
-        match self.status {
-            SiteStatus::Suspect => self.until = now + SUSPECT_HOLD,
-            SiteStatus::Up => self.enter(SiteStatus::Suspect, SUSPECT_HOLD, now),
-            SiteStatus::Ramping => self.until = self.until.max(now + RAMP.mul_f64(1.0 - SUSPECT_SHARE)),
-            SiteStatus::Down | SiteStatus::Probing | SiteStatus::Latched => {}
+        match &mut self.reduction {
+            _ if !self.breaker.is_closed() => {}
+            Some((Reduction::Suspect, until)) => *until = now + SUSPECT_HOLD,
+            Some((Reduction::Ramping, until)) => {
+                *until = (*until).max(now + RAMP.mul_f64(1.0 - SUSPECT_SHARE))
+            }
+            Some((Reduction::Regaining, _)) | None => {
+                (self.reduction, self.successes) = (Some((Reduction::Suspect, now + SUSPECT_HOLD)), 0);
+            }
         }
     }
 
-    fn advance(&mut self, now: Mono) {
-        if now < self.until {
-            return;
+    fn advance(&mut self, now: Mono, random: u64) {
+        let has_recovered = self.successes >= RECOVERY_SUCCESSES;
+        if let Some(since) = self.gap.filter(|since| now >= *since + MAX_GAP) {
+            self.trip(since, random);
+        } else if self.is_down() && has_recovered && now >= self.flap_guard() {
+            self.close(Reduction::Ramping, now + RAMP, now);
         }
-        match self.status {
-            SiteStatus::Suspect if self.successes >= RECOVERY_SUCCESSES => {
-                self.enter(SiteStatus::Up, REGAIN, now);
+        self.reduction = match self.reduction.filter(|_| self.breaker.is_closed()) {
+            Some((Reduction::Suspect, until)) if now >= until && has_recovered => {
+                Some((Reduction::Regaining, now + REGAIN))
             }
-            SiteStatus::Down => self.enter(SiteStatus::Probing, self.flap_guard().since(now), now),
-            SiteStatus::Probing if self.successes >= RECOVERY_SUCCESSES => {
-                self.window.clear();
-                self.enter(SiteStatus::Ramping, RAMP, now);
-            }
-            SiteStatus::Ramping => self.enter(SiteStatus::Up, Duration::ZERO, now),
-            SiteStatus::Up => self.round = 0,
-            SiteStatus::Suspect | SiteStatus::Probing | SiteStatus::Latched => {}
-        }
+            Some((Reduction::Regaining | Reduction::Ramping, until)) if now >= until => None,
+            unchanged => unchanged,
+        };
     }
 
     fn trip(&mut self, now: Mono, random: u64) {
         self.trips = [self.trips[1], self.trips[2], Some(now)];
-        self.enter(SiteStatus::Down, DOWN_BACKOFF.delay(self.round, random), now);
-        self.round = self.round.saturating_add(1);
+        self.reopen(now, random);
+    }
+
+    fn reopen(&mut self, now: Mono, random: u64) {
+        self.breaker.open(TripReason::SiteDown, now, random);
+        (self.successes, self.is_probed, self.gap) = (0, false, None);
+    }
+
+    fn close(&mut self, reduction: Reduction, until: Mono, now: Mono) {
+        self.breaker.close(now);
+        self.window.clear();
+        (self.reduction, self.is_probed) = (Some((reduction, until)), false);
     }
 
     /// The earliest time at which a flapping site may recover. It is probed meanwhile, so that it can serve calls that
@@ -261,12 +272,6 @@ impl SiteBreaker {
             [Some(first), _, Some(last)] if last < first + FLAP_WINDOW => last + FLAP_WINDOW,
             [..] => Mono::ZERO,
         }
-    }
-
-    fn enter(&mut self, status: SiteStatus, span: Duration, now: Mono) {
-        (self.status, self.since, self.until) = (status, now, now + span);
-        (self.successes, self.next_probe) = (0, now);
-        self.is_in_gap = false;
     }
 }
 
@@ -278,18 +283,18 @@ mod tests {
     fn a_site_returns_with_its_link_after_short_and_rare_gaps() {
         let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
         let is_down_after = |cause, gaps: &[(u64, u64)]| {
-            let mut breaker = SiteBreaker::new(Duration::from_secs(3));
+            let mut breaker = SiteHealth::new(Duration::from_secs(3));
             for (start, end) in gaps {
                 breaker.handle(cause, at(*start), 0);
                 assert!(breaker.is_down());
-                breaker.handle(BreakerEvent::Tick, at(*end), 0);
-                breaker.handle(BreakerEvent::ReportedUp, at(*end), 0);
+                breaker.handle(SiteEvent::Tick, at(*end), 0);
+                breaker.handle(SiteEvent::ReportedUp, at(*end), 0);
             }
             breaker.is_down()
         };
-        assert!(!is_down_after(BreakerEvent::LinkLost, &[(0, 2), (15, 17), (30, 32), (45, 46)]));
-        assert!(is_down_after(BreakerEvent::LinkLost, &[(0, 4)]));
-        assert!(is_down_after(BreakerEvent::LinkLost, &[(0, 1), (2, 3)]));
-        assert!(is_down_after(BreakerEvent::ReportedDown, &[(0, 2)]));
+        assert!(!is_down_after(SiteEvent::LinkLost, &[(0, 2), (15, 17), (30, 32), (45, 46)]));
+        assert!(is_down_after(SiteEvent::LinkLost, &[(0, 4)]));
+        assert!(is_down_after(SiteEvent::LinkLost, &[(0, 1), (2, 3)]));
+        assert!(is_down_after(SiteEvent::ReportedDown, &[(0, 2)]));
     }
 }

@@ -11,7 +11,7 @@ use base::{Mono, Tokens};
 use upstream::{BreakerOptions, BreakerOutcome};
 use wire::regions::{ClassId, EdgeReport, PoolLoadReport, Site, SiteSet};
 
-use crate::failover::BreakerEvent;
+use crate::failover::SiteEvent;
 use crate::hedge::HedgeBudget;
 use crate::load::millis;
 use crate::target::SiteTarget;
@@ -119,9 +119,8 @@ impl PoolRouter {
         {
             (target.silent_at, target.is_silent) = (Some(silent_at), false);
             target.update_proximity_weight();
-            let event =
-                if load.replicas == 0 { BreakerEvent::ReportedDown } else { BreakerEvent::ReportedUp };
-            target.breaker.handle(event, now, random);
+            let event = if load.replicas == 0 { SiteEvent::ReportedDown } else { SiteEvent::ReportedUp };
+            target.health.handle(event, now, random);
         }
     }
 
@@ -182,7 +181,7 @@ impl PoolRouter {
     /// Marks a site as down because no link to it works.
     pub fn mark_unreachable(&mut self, site: Site, now: Mono, random: u64) {
         if let Some(target) = self.target_mut(site) {
-            target.breaker.handle(BreakerEvent::LinkLost, now, random);
+            target.health.handle(SiteEvent::LinkLost, now, random);
         }
     }
 
@@ -198,7 +197,7 @@ impl PoolRouter {
 
     /// This edge's status for each site.
     pub fn statuses(&self) -> impl Iterator<Item = (Site, SiteStatus)> {
-        self.targets.iter().map(|target| (target.site, target.breaker.status()))
+        self.targets.iter().map(|target| (target.site, target.health.status()))
     }
 
     /// Honours a site's `Retry-After` (429), which is not a failure. For `wait`, the site gets only calls that have no
@@ -212,7 +211,7 @@ impl PoolRouter {
     /// Applies an operator's latch, or releases a site from its latch and its flap guard.
     pub fn set_latched(&mut self, site: Site, latched: bool, now: Mono) {
         if let Some(target) = self.target_mut(site) {
-            target.breaker.handle(if latched { BreakerEvent::Latch } else { BreakerEvent::Release }, now, 0);
+            target.health.handle(if latched { SiteEvent::Latch } else { SiteEvent::Release }, now, 0);
         }
     }
 
@@ -222,7 +221,7 @@ impl PoolRouter {
         let target = self.target(decision.site).filter(|target| target.profile.rates.is_none())?;
         let usual = self.hedges.delay().filter(|_| call.input < MAX_HEDGED_INPUT)?;
         let late = decision.first_byte.saturating_add(decision.first_byte / 2);
-        Some(if target.breaker.status() == SiteStatus::Suspect { late.min(usual) } else { late.max(usual) })
+        Some(if target.health.status() == SiteStatus::Suspect { late.min(usual) } else { late.max(usual) })
     }
 
     /// Chooses the site for a hedged copy, if the budget allows one: an untried region that is up, never a provider.
@@ -233,30 +232,36 @@ impl PoolRouter {
         now: Mono,
         random: u128,
     ) -> Option<SiteDecision> {
-        let spare = self.sites_where(|target| {
-            target.profile.rates.is_none() && target.breaker.status() == SiteStatus::Up
-        });
+        let spare = self
+            .sites_where(|target| target.profile.rates.is_none() && target.health.status() == SiteStatus::Up);
         let call = SteeringRequest { allowed: call.allowed & spare, ..*call };
         self.decide(&call, schedule, now, random).ok().filter(|_| self.hedges.try_withdraw())
     }
 
     /// Advances time; call this every 100 ms. A verdict from central applies only once, when it is new, so an edge that
-    /// then loses central can detect the site's recovery with its own probes.
-    pub fn tick(&mut self, schedule: &PlanState, now: Mono, random: u64) -> RouterActions {
+    /// then loses central can detect the site's recovery with its own probes. It does not apply to the edge's `home`, whose
+    /// replicas the edge sees itself.
+    pub fn tick(
+        &mut self,
+        schedule: &PlanState,
+        home: Option<Site>,
+        now: Mono,
+        random: u64,
+    ) -> RouterActions {
         let verdicts = schedule.table().down;
         let reported_down = verdicts - mem::replace(&mut self.reported_down, verdicts);
         let mut probe = SiteSet::NONE;
         for target in &mut self.targets {
-            if reported_down.contains(target.site) {
-                target.breaker.handle(BreakerEvent::ReportedDown, now, random);
+            if reported_down.contains(target.site) && home != Some(target.site) {
+                target.health.handle(SiteEvent::ReportedDown, now, random);
             }
             target.tick(now, random);
-            if target.breaker.take_probe(now) {
+            if target.health.take_probe(now) {
                 probe.insert(target.site);
             }
         }
         self.hedges.tick(now);
-        let lost = self.sites_where(|target| target.breaker.is_down() && !target.breaker.is_reachable());
+        let lost = self.sites_where(|target| target.health.is_down() && !target.health.is_reachable());
         RouterActions { probe, evacuate: lost - mem::replace(&mut self.lost, lost) }
     }
 
@@ -277,7 +282,7 @@ impl PoolRouter {
             down: if self.suspects_itself() {
                 SiteSet::NONE
             } else {
-                self.sites_where(|target| target.breaker.is_reportable(now))
+                self.sites_where(|target| target.health.is_reportable(now))
             },
             span_ms: millis(now.since(mem::replace(&mut self.reported, now))),
             work: mem::take(&mut self.work).into_iter().map(|(class, (_, work))| (class, work)).collect(),
@@ -286,13 +291,13 @@ impl PoolRouter {
 
     /// This edge's status for a site.
     pub fn status(&self, site: Site) -> Option<SiteStatus> {
-        self.target(site).map(|target| target.breaker.status())
+        self.target(site).map(|target| target.health.status())
     }
 
     /// Whether at least half of the sites, and at least two, appear down. The fault is then probably this edge's own,
     /// and it should be removed from DNS answers.
     pub fn suspects_itself(&self) -> bool {
-        let down = self.sites_where(|target| target.breaker.is_down()).len();
+        let down = self.sites_where(|target| target.health.is_down()).len();
         down >= 2 && down * 2 >= self.targets.len()
     }
 

@@ -7,7 +7,7 @@ use upstream::{BreakerOutcome, ModelSpeed};
 use wire::regions::Site;
 
 use crate::correction::LatencyCorrection;
-use crate::failover::{BreakerEvent, SiteBreaker};
+use crate::failover::{SiteEvent, SiteHealth};
 use crate::load::LoadEstimate;
 use crate::{ChoiceReason, SiteDecision, SteeringRequest};
 
@@ -73,7 +73,7 @@ pub(crate) struct SiteTarget {
     pub(crate) proximity_weight: f64,
     pub(crate) load: LoadEstimate,
     pub(crate) correction: LatencyCorrection,
-    pub(crate) breaker: SiteBreaker,
+    pub(crate) health: SiteHealth,
     /// When the next report becomes overdue. Silence raises suspicion only once: a site that then responds can serve
     /// without reports.
     pub(crate) silent_at: Option<Mono>,
@@ -99,7 +99,7 @@ impl SiteTarget {
             proximity_weight: profile.proximity_weight(profile.replicas),
             load: LoadEstimate::default(),
             correction: LatencyCorrection::default(),
-            breaker: SiteBreaker::new(slow),
+            health: SiteHealth::new(slow),
             silent_at: None,
             is_silent: false,
             paced_until: Mono::ZERO,
@@ -148,10 +148,10 @@ impl SiteTarget {
 
     /// For a site whose reports have stopped, one transport failure is enough to mark it down.
     pub(crate) fn record(&mut self, outcome: BreakerOutcome, began: Mono, now: Mono, random: u64) {
-        self.breaker.handle(BreakerEvent::Outcome(outcome, began), now, random);
+        self.health.handle(SiteEvent::Outcome(outcome, began), now, random);
         self.is_silent &= outcome == BreakerOutcome::Unreachable;
         if self.is_silent {
-            self.breaker.handle(BreakerEvent::LinkLost, now, random);
+            self.health.handle(SiteEvent::LinkLost, now, random);
         }
     }
 
@@ -161,8 +161,8 @@ impl SiteTarget {
         let is_silent = self.silent_at.take_if(|at| now >= *at).is_some();
         self.is_silent |= is_silent;
         if is_silent || self.slow_since.is_some_and(|since| now >= since + SLOW_FOR) {
-            self.breaker.handle(BreakerEvent::Suspected, now, random);
+            self.health.handle(SiteEvent::Suspected, now, random);
         }
-        self.breaker.handle(BreakerEvent::Tick, now, random);
+        self.health.handle(SiteEvent::Tick, now, random);
     }
 }

@@ -85,7 +85,7 @@ fn a_lost_site_is_evacuated_once_replaced_by_its_backup_and_returns_by_a_ramp() 
     let mut edge = Edge::new();
     edge.fail(0, BreakerOutcome::Unreachable);
     assert_eq!(
-        [(); 2].map(|()| edge.router.tick(&edge.schedule, edge.now, 0).evacuate),
+        [(); 2].map(|()| edge.router.tick(&edge.schedule, None, edge.now, 0).evacuate),
         [SiteSet(1), SiteSet::NONE]
     );
     assert!(edge.percent(3) >= 98);
@@ -262,7 +262,7 @@ impl Edge {
     fn pass(&mut self, seconds: u32) {
         for _ in 0..seconds {
             self.now = self.now + Duration::from_secs(1);
-            for site in self.router.tick(&self.schedule, self.now, 0).probe.iter() {
+            for site in self.router.tick(&self.schedule, None, self.now, 0).probe.iter() {
                 self.router.record_probe(site, GOOD, self.now, self.now, 0);
             }
         }
@@ -322,7 +322,7 @@ impl Edge {
                 }
             }
         }
-        self.router.tick(&self.schedule, self.now, huge);
+        self.router.tick(&self.schedule, None, self.now, huge);
     }
 }
 

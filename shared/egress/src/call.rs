@@ -279,7 +279,7 @@ impl ExchangeError {
         let verdict = why.verdict();
         let message = match why {
             AccessTokenError::InvalidCredential(_) | AccessTokenError::Rejected(..) => {
-                error_message(verdict.code, String::new())
+                error_message(verdict, String::new())
             }
             AccessTokenError::Unavailable(_) => {
                 "the model's provider did not issue an access token; try again shortly".into()

@@ -39,7 +39,7 @@ use wire::catalog::{
     Dialect, Mapping, ModelSchema, Operation, RequestOverrides, ServingPolicy, UpstreamProfile,
 };
 
-use crate::pool::connections::KeepAliveOptions;
+use crate::pool::connections::{KeepAliveOptions, ServerPools};
 use crate::pool::group::InstanceGroup;
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
 use crate::pool::pauses::PauseFeed;
@@ -77,9 +77,9 @@ pub struct EgressOptions {
     pub link: LinkMetrics,
     /// Idle timeout for connections whose peer announces none.
     pub idle_timeout: Duration,
-    /// Maximum idle connections per instance.
+    /// Maximum idle connections per server.
     pub max_idle: usize,
-    /// Idle connections kept open in advance per instance.
+    /// Idle connections kept open in advance per server.
     pub min_idle: usize,
     /// Size limits and batch aging time of each model's queue.
     pub queue_limits: QueueLimits,
@@ -226,6 +226,7 @@ pub(crate) struct EgressState {
     /// Removed instances that may still have calls in flight.
     pub(crate) retired: Lock<Vec<Arc<UpstreamInstance>>>,
     accounts: ArcSwap<Accounts>,
+    servers: Lock<ServerPools>,
     pub(crate) batches: crate::batching::BatchLanes,
     pub(crate) prefixes: siblings::SharedPrefixes,
     pub(crate) chunks: crate::LinkChunks,
@@ -264,6 +265,7 @@ impl Egress {
             groups: ArcSwap::default(),
             retired: Lock::default(),
             accounts: ArcSwap::default(),
+            servers: Lock::default(),
             batches: crate::batching::BatchLanes::default(),
             prefixes: siblings::SharedPrefixes::default(),
             salt_key: ArcSwap::from_pointee(ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &[])),
@@ -285,6 +287,7 @@ impl Egress {
         let now = self.shared.host.now();
         let accounts = self.accounts(&upstreams, now);
         let mut groups = Groups::default();
+        let mut servers = ServerPools::default();
         for spec in upstreams {
             let was = old.get(&spec.model);
             let before = was.and_then(|group| {
@@ -297,11 +300,15 @@ impl Egress {
                 .entry(spec.model.clone())
                 .or_insert_with(|| InstanceGroup::new(was, &spec.serving, || self.shared.new_queue()));
             let account = accounts.get(&(spec.at, spec.name.clone())).cloned();
+            let connections = servers.pool_for(&spec.origin, &self.shared.servers.lock());
             let instance = match before {
                 Some(same) if same.is_same(&spec) || base::mutant!(UpstreamKept) => Arc::clone(same),
                 Some(moved) if moved.is_at(&spec.origin) => Arc::new(moved.with_spec(spec, account, now)),
-                Some(_) | None => Arc::new(group.add_instance(spec, account, was.is_some(), now)),
+                Some(_) | None => {
+                    Arc::new(group.add_instance(spec, account, connections, was.is_some(), now))
+                }
             };
+            servers.add(&instance);
             group.push(instance, self.shared.options.queue_limits);
         }
         groups.sort_unstable_keys();
@@ -326,6 +333,7 @@ impl Egress {
         self.shared.groups.store(Arc::new(groups));
         gone.into_iter().for_each(|member| member.retire());
         self.shared.accounts.store(Arc::new(accounts));
+        *self.shared.servers.lock() = servers;
         // Also wakes calls that are queued for a removed model.
         old.values().for_each(|group| self.shared.dispatch_queue(&group.queue));
         self.shared.maintain_pools();
@@ -440,7 +448,7 @@ impl EgressState {
         let groups = self.groups.load();
         let Some(group) = groups.get(&call.model) else { return SlotResult::None };
         if !group.queue.is_empty() && call.takes_slot() {
-            if !group.slots_differ {
+            if !group.slots_differ && !group.has_share_for(SlotRequest::new(call, tried), now) {
                 return SlotResult::Full { until: None };
             }
             // A slot may suit this call and none of the queued ones, which get their turn first.
@@ -491,13 +499,11 @@ impl EgressState {
         let groups = self.groups.load();
         // Also catches capacity that appeared because an instance recovered or a limit was raised.
         groups.values().for_each(|group| self.dispatch_queue(&group.queue));
-        for instance in groups.values().flat_map(|group| &group.instances) {
-            if instance.sweep(now, self.keep_alive) {
-                let shared = Arc::clone(self);
-                let instance = Arc::clone(instance);
-                let dial = async move { instance.prewarm(&shared.host, shared.options.tls.as_ref()).await };
-                drop(self.host.spawn("egress-dial", dial));
-            }
+        let cold = self.servers.lock().sweep(now, self.keep_alive);
+        for instance in cold {
+            let shared = Arc::clone(self);
+            let dial = async move { instance.prewarm(&shared.host, shared.options.tls.as_ref()).await };
+            drop(self.host.spawn("egress-dial", dial));
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::capture::ExchangeRecorder;
 use crate::forward::MAX_REPLAYABLE_BYTES;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance, jitter};
-use crate::pool::silence::ContentWait;
+use crate::pool::silence::{ContentWait, Interruption};
 use crate::pool::waiting::TriedTargets;
 use crate::pool::{EgressState, SlotResult};
 use crate::spans::{AttemptOutcome, AttemptTrace};
@@ -131,20 +131,31 @@ impl Egress {
             let SlotResult::Acquired(permit) = slot else { return Err(history.into_error(&slot)) };
             now = shared.host.now();
             let instance = Arc::clone(permit.instance());
+            if permit.needs_queue_probe() {
+                shared.probe_queue(&instance);
+            }
             let attempt_progress = history.begin(call, &permit, now);
             if !is_merged {
                 attempt_progress.capture = ExchangeRecorder::begin(shared, call, &instance.spec, now);
             }
+            let place = permit.queue_place().filter(|_| call.is_repeatable() && call.retries != Some(0));
             let wait = ContentWait::begin(&shared.host, &instance, call, now);
-            let can_move = || {
-                !body.is_consumed() && call.retries != Some(0) && shared.has_other_replica(&instance, call)
-            };
             let ended = tokio::select! {
                 biased;
-                ended = attempt.run(permit, attempt_progress) => Some(ended),
-                () = wait.until_hung(can_move) => None,
+                ended = attempt.run(permit, attempt_progress) => Ok(ended),
+                cause = wait.interruption(place.as_ref(), body) => Err(cause),
             };
-            let ended = ended.unwrap_or_else(|| Err(attempt_progress.timeout_error()));
+            let ended = match ended {
+                Ok(ended) => ended,
+                Err(Interruption::Hung) => Err(attempt_progress.timeout_error()),
+                Err(Interruption::Recalled) => {
+                    wait.end(WaitOutcome::Failed);
+                    history.withdraw(&instance, None);
+                    now = shared.host.now();
+                    queued_at = now;
+                    continue;
+                }
+            };
             wait.end(WaitOutcome::of(ended.as_ref().err().map(|error| error.verdict.code)));
             let error = match ended {
                 Ok(AttemptResponse { status, headers, content }) => {
@@ -166,7 +177,7 @@ impl Egress {
                 && !body.is_consumed()
                 && now < deadline
             {
-                history.on_refusal(&instance, &error);
+                history.withdraw(&instance, Some(&error));
                 continue;
             }
             if !history.on_failure(instance, error) || body.is_consumed() {
@@ -205,14 +216,18 @@ impl<'a> AttemptHistory<'a> {
         self.current.insert(AttemptProgress::begin(permit, now, trace))
     }
 
-    /// Ends an attempt that a busy server refused. The call has only waited, so the attempt is traced but not counted.
+    /// Ends an attempt that a busy server has refused, or that has left its queue. The call has only waited, so the attempt
+    /// is traced but not counted.
     #[cold]
-    fn on_refusal(&mut self, instance: &UpstreamInstance, error: &AttemptError) {
-        self.current = None;
-        self.record_hop(&error.progress, error.status, error.verdict.code, None);
-        self.hops.pop();
+    fn withdraw(&mut self, instance: &UpstreamInstance, refusal: Option<&AttemptError>) {
+        let current = self.current.take();
+        if let Some(progress) = refusal.map(|error| &error.progress).or(current.as_ref()) {
+            let code = refusal.map_or(Code::ModelOverloaded, |error| error.verdict.code);
+            self.record_hop(progress, refusal.and_then(|error| error.status), code, None);
+            self.hops.pop();
+        }
         self.tried.busy.push(instance.index());
-        self.tried.refusals += 1;
+        self.tried.refusals += u32::from(refusal.is_some());
     }
 
     /// Waits until the busy servers may get the call again. Returns false if there are none, or that is after `until`.
@@ -323,8 +338,9 @@ impl<'a> AttemptHistory<'a> {
         let usage = self.last.as_ref().and_then(|last| last.usage);
         let failure = match (self.last.take(), slot) {
             // The provider's refusal may concern this request, whatever is wrong with other keys.
-            (Some(error), SlotResult::KeysBlocked(KeyBlock { reason: KeyBlockReason::Suspended, .. }))
-                if error.verdict.code.blame() == Blame::Caller =>
+            (Some(error), SlotResult::KeysBlocked(block))
+                if block.reason != KeyBlockReason::RateLimited
+                    && error.verdict.code.blame() == Blame::Caller =>
             {
                 failure_from_attempt(*error, None)
             }
@@ -426,6 +442,9 @@ fn failure_without_slot(slot: &SlotResult, now: Mono) -> CallFailure {
             "the model's server is rate-limiting the gateway; try again later",
             Some(wait_ms(*until, now)),
         ),
+        SlotResult::KeysBlocked(KeyBlock { until, reason: KeyBlockReason::NoCredit }) => {
+            (Code::UpstreamAuth, crate::forward::errors::NO_CREDIT, Some(wait_ms(*until, now)))
+        }
         SlotResult::KeysBlocked(KeyBlock { until, reason: KeyBlockReason::Suspended }) => (
             Code::UpstreamAuth,
             "the model's provider rejected all of the gateway's API keys; ask your administrator to update them",

@@ -1,22 +1,20 @@
-//! A circuit breaker for one instance: closed, open, half-open, or latched until an operator resets it.
+//! The circuit breaker that holds every verdict on an upstream: closed, open, or latched until an operator resets it.
 //!
-//! The half-open state has no probe slot that could leak. A probe is due every second regardless of earlier ones, and a
-//! response to any of them closes the breaker, however late it is. Outcomes of calls that started before the breaker
-//! opened are ignored.
+//! Detectors supply the evidence, and the breaker's place says whom the verdict concerns: a replica, a site, a relay, a
+//! key, a model, a tenant or a size of request. An open breaker is half-open whenever a probe is due. It has no probe slot
+//! that could leak: the next probe becomes due by the clock, regardless of earlier ones.
+
+mod reason;
+mod tenants;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
-use base::{Backoff, Mono};
+use base::Mono;
 
-use crate::{BreakerOutcome, OutcomeWindow, TripReason};
-
-/// How long the breaker stays open. It starts short, because a restarted model server is back within seconds.
-const OPEN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
-/// A closed breaker requests a probe after this long without a response.
-const CLOSED_PROBE_INTERVAL: Duration = Duration::from_secs(15);
-
-/// Probe interval while half-open, and after a failure.
-const HALF_OPEN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+pub use reason::TripReason;
+pub use tenants::TenantBreakers;
 
 /// Slow start: traffic shares after recovery, for two seconds each (starting at a tenth and doubling).
 const SLOW_START_SHARES: [f64; 4] = [0.1, 0.2, 0.4, 0.8];
@@ -24,226 +22,145 @@ const SLOW_START_SHARES: [f64; 4] = [0.1, 0.2, 0.4, 0.8];
 /// The backoff resets after the breaker has been closed for this long.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 
-/// Circuit breaker settings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BreakerOptions {
-    /// Limit for the 99th percentile of time to first byte. Defaults to 3 s.
-    pub slow: Duration,
-    /// The breaker latches if it keeps reopening for this long. Defaults to never.
-    pub latch_after: Option<Duration>,
-}
-
-impl Default for BreakerOptions {
-    fn default() -> Self {
-        Self { slow: Duration::from_secs(3), latch_after: None }
-    }
-}
-
-/// Ties an outcome to the breaker state in which its call started. Dropping it is harmless.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BreakerGeneration(u64);
-
-/// The circuit breaker of one instance.
-#[derive(Clone, Debug)]
+/// One verdict. It is closed at first.
+#[derive(Clone, Debug, Default)]
 pub struct CircuitBreaker {
-    latch_after: Option<Duration>,
-    window: OutcomeWindow,
+    /// The breaker latches if it keeps reopening for this long.
+    pub(crate) latch_after: Option<Duration>,
     state: BreakerState,
-    generation: u64,
     /// When the current series of openings started, and its length.
-    open_streak: Option<(Mono, u32)>,
-    next_probe: Mono,
-    /// Since the last response, a call has ended ambiguously, so a probe must decide.
-    is_suspect: bool,
+    openings: Option<(Mono, u32)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum BreakerState {
+    #[default]
+    NeverOpened,
     Closed {
-        recovered_at: Option<Mono>,
+        since: Mono,
     },
-    /// Half-open from the first probe on.
-    Open(TripReason),
+    Open {
+        reason: TripReason,
+        since: Mono,
+        next_probe: Mono,
+    },
     Latched,
 }
 
 impl CircuitBreaker {
-    /// Creates a closed breaker that admits all calls.
-    pub fn new(options: BreakerOptions, now: Mono) -> Self {
-        Self {
-            latch_after: options.latch_after,
-            window: OutcomeWindow::new(options.slow),
-            state: BreakerState::Closed { recovered_at: None },
-            generation: 0,
-            open_streak: None,
-            is_suspect: false,
-            next_probe: now + CLOSED_PROBE_INTERVAL,
-        }
+    pub const fn is_closed(&self) -> bool {
+        matches!(self.state, BreakerState::NeverOpened | BreakerState::Closed { .. })
     }
 
-    /// The fraction of calls that the instance may receive, from 0 to 1.
-    pub fn traffic_share(&self, now: Mono) -> f64 {
-        match self.state {
-            BreakerState::Closed { recovered_at } => {
-                let step = recovered_at.and_then(|at| usize::try_from(now.since(at).as_secs() / 2).ok());
-                step.and_then(|step| SLOW_START_SHARES.get(step)).copied().unwrap_or(1.0)
-            }
-            BreakerState::Open(_) | BreakerState::Latched => 0.0,
-        }
+    /// Whether the breaker stays open until [`CircuitBreaker::reset`].
+    pub const fn is_latched(&self) -> bool {
+        matches!(self.state, BreakerState::Latched)
     }
 
-    /// The trip reason, if the breaker is open or half-open.
+    /// The reason, if the breaker is open or half-open.
     pub const fn tripped(&self) -> Option<TripReason> {
-        match self.state {
-            BreakerState::Open(trip) => Some(trip),
-            BreakerState::Closed { .. } | BreakerState::Latched => None,
-        }
+        if let BreakerState::Open { reason, .. } = self.state { Some(reason) } else { None }
     }
 
-    /// Whether the breaker is open although the instance serves, only slowly.
+    /// Whether the breaker is open although the upstream serves, only slowly.
     pub const fn is_open_for_slowness(&self) -> bool {
         matches!(self.tripped(), Some(TripReason::Slow | TripReason::Outlier))
     }
 
-    /// Whether the breaker stays open until [`CircuitBreaker::reset`].
-    pub fn is_latched(&self) -> bool {
-        self.state == BreakerState::Latched
+    /// When the next probe is due, if the breaker is open or half-open.
+    pub const fn next_probe(&self) -> Option<Mono> {
+        if let BreakerState::Open { next_probe, .. } = self.state { Some(next_probe) } else { None }
     }
 
-    /// The generation to record for a call that starts now.
-    pub const fn generation(&self) -> BreakerGeneration {
-        BreakerGeneration(self.generation)
+    /// The same, unless the breaker is half-open.
+    pub fn blocks_until(&self, now: Mono) -> Option<Mono> {
+        self.next_probe().filter(|until| now < *until)
     }
 
-    /// When the next probe is due.
-    pub const fn next_probe(&self) -> Mono {
-        self.next_probe
-    }
-
-    /// Handles a call that ended without an outcome. If it was a probe, the next one is due at once.
-    pub fn abandon(&mut self, generation: BreakerGeneration, now: Mono) {
-        if generation == self.generation() && self.tripped().is_some() {
-            self.next_probe = if base::mutant!(BreakerStuck) { Mono::FAR } else { now };
-        }
-    }
-
-    /// Requests an immediate probe, even if the instance is busy. Returns whether a call has failed since the last
-    /// response.
-    pub fn mark_suspect(&mut self, now: Mono) -> bool {
-        if self.traffic_share(now) > 0.0 {
-            (self.is_suspect, self.next_probe) = (true, now);
-        }
-        self.window.consecutive_failures() > 0
-    }
-
-    /// Whether a call has ended ambiguously since the last response.
-    pub const fn is_suspect(&self) -> bool {
-        self.is_suspect
-    }
-
-    pub(crate) fn configure(&mut self, options: BreakerOptions) {
-        (self.latch_after, self.window) = (options.latch_after, OutcomeWindow::new(options.slow));
-    }
-
-    /// Returns whether a probe is due, and schedules the next. A probe is a one-token inference or a client's call.
-    pub fn take_probe(&mut self, now: Mono) -> bool {
-        let due = now >= self.next_probe && !self.is_latched();
-        if due {
-            self.next_probe =
-                now + self.tripped().map_or(CLOSED_PROBE_INTERVAL, |_| HALF_OPEN_PROBE_INTERVAL);
-        }
-        due
-    }
-
-    /// Records the outcome of a call or a probe. `random` is any random number.
-    pub fn record(&mut self, generation: BreakerGeneration, outcome: BreakerOutcome, now: Mono, random: u64) {
-        self.record_with_alternative(generation, outcome, true, now, random);
-    }
-
-    /// Without an alternative instance, the burst and timeout rules and a late probe are ignored: an instance that serves
-    /// most calls is better than none.
-    pub(crate) fn record_with_alternative(
-        &mut self,
-        generation: BreakerGeneration,
-        outcome: BreakerOutcome,
-        has_alternative: bool,
-        now: Mono,
-        random: u64,
-    ) {
-        if generation != self.generation() {
-            return;
-        }
-        self.is_suspect &= !matches!(outcome, BreakerOutcome::Responded(_));
+    /// Whether the outcome of a call that `began` then is news, because the breaker has not changed since.
+    pub fn is_current(&self, began: Mono) -> bool {
         match self.state {
-            BreakerState::Closed { .. } => {
-                let trip = self.window.record(outcome, now);
-                self.next_probe = now
-                    + if self.window.consecutive_failures() == 0 {
-                        CLOSED_PROBE_INTERVAL
-                    } else {
-                        HALF_OPEN_PROBE_INTERVAL
-                    };
-                if let Some(trip) = trip.filter(|trip| {
-                    has_alternative || !matches!(trip, TripReason::Burst | TripReason::Timeouts)
-                }) {
-                    self.open(trip, now, random);
-                }
+            BreakerState::NeverOpened => true,
+            BreakerState::Closed { since } => began >= since,
+            BreakerState::Open { since, .. } => began > since,
+            BreakerState::Latched => false,
+        }
+    }
+
+    /// The fraction of calls that a replica may receive, from 0 to 1.
+    pub fn traffic_share(&self, now: Mono) -> f64 {
+        match self.state {
+            BreakerState::NeverOpened => 1.0,
+            BreakerState::Closed { since } => {
+                let step = usize::try_from(now.since(since).as_secs() / 2).ok();
+                step.and_then(|step| SLOW_START_SHARES.get(step)).copied().unwrap_or(1.0)
             }
-            BreakerState::Open(TripReason::Slow)
-                if has_alternative
-                    && matches!(outcome, BreakerOutcome::Responded(after) if self.window.is_late(after)) =>
-            {
-                self.open(TripReason::Slow, now, random);
-            }
-            BreakerState::Open(_) if matches!(outcome, BreakerOutcome::Responded(_)) => self.close(now),
-            BreakerState::Open(trip) => self.open(trip, now, random),
-            BreakerState::Latched => {}
+            BreakerState::Open { .. } | BreakerState::Latched => 0.0,
         }
     }
 
     /// Opens the breaker for twice as long as the previous time. `random` is any random number.
-    pub fn open(&mut self, trip: TripReason, now: Mono, random: u64) {
-        match self.state {
-            BreakerState::Latched => return,
-            BreakerState::Closed { recovered_at: Some(at) } if now.since(at) >= BACKOFF_RESET_AFTER => {
-                self.open_streak = None;
-            }
-            BreakerState::Closed { .. } | BreakerState::Open(_) => {}
+    pub fn open(&mut self, reason: TripReason, now: Mono, random: u64) {
+        if matches!(self.state, BreakerState::Closed { since } if now.since(since) >= BACKOFF_RESET_AFTER) {
+            self.openings = None;
         }
-        let (since, round) = self.open_streak.unwrap_or((now, 0));
-        self.open_streak = Some((since, round.saturating_add(1)));
-        let latches = self.latch_after.is_some_and(|after| now.since(since) >= after);
-        self.enter(if latches { BreakerState::Latched } else { BreakerState::Open(trip) });
-        self.next_probe = now + OPEN_BACKOFF.delay(round, random);
+        let (first, round) = self.openings.unwrap_or((now, 0));
+        self.openings = Some((first, round.saturating_add(1)));
+        if self.latch_after.is_some_and(|after| now.since(first) >= after) {
+            self.latch();
+        }
+        self.enter(reason, now + reason.backoff().delay(round, random), now);
+    }
+
+    /// Opens the breaker for as long as an upstream has asked, unless it is open for longer.
+    pub fn open_until(&mut self, reason: TripReason, until: Mono, now: Mono) {
+        if self.next_probe().is_none_or(|known| known < until) {
+            self.enter(reason, until, now);
+        }
+    }
+
+    /// Returns whether a probe is due. If so, the next is due after `interval`.
+    pub fn take_probe(&mut self, interval: Duration, now: Mono) -> bool {
+        let BreakerState::Open { next_probe, .. } = &mut self.state else { return false };
+        let is_due = now >= *next_probe;
+        if is_due {
+            *next_probe = now + interval;
+        }
+        is_due
+    }
+
+    /// Makes the next probe due at once, as after one that ended without an outcome.
+    pub fn request_probe(&mut self, now: Mono) {
+        if let BreakerState::Open { next_probe, .. } = &mut self.state {
+            *next_probe = if base::mutant!(BreakerStuck) { Mono::FAR } else { now };
+        }
+    }
+
+    /// Closes an open breaker. It remembers its backoff for a while.
+    pub const fn close(&mut self, now: Mono) {
+        if self.tripped().is_some() {
+            self.state = BreakerState::Closed { since: now };
+        }
     }
 
     /// Blocks all calls and probes until [`CircuitBreaker::reset`].
-    pub fn latch(&mut self) {
-        self.enter(BreakerState::Latched);
+    pub const fn latch(&mut self) {
+        self.state = BreakerState::Latched;
     }
 
-    /// Closes the breaker from any state, with slow start. Used for a new instance and when an operator releases the
-    /// latch.
-    pub fn reset(&mut self, now: Mono) {
-        self.open_streak = None;
-        self.close(now);
+    /// Closes the breaker from any state, and forgets its backoff.
+    pub const fn reset(&mut self, now: Mono) {
+        (self.state, self.openings) = (BreakerState::Closed { since: now }, None);
     }
 
-    pub(crate) const fn window(&self) -> &OutcomeWindow {
-        &self.window
+    /// Whether the breaker has opened since it was made or reset.
+    pub const fn has_opened(&self) -> bool {
+        self.openings.is_some()
     }
 
-    fn close(&mut self, now: Mono) {
-        self.enter(BreakerState::Closed { recovered_at: Some(now) });
-        self.next_probe = now + CLOSED_PROBE_INTERVAL;
-    }
-
-    fn enter(&mut self, state: BreakerState) {
-        self.state = state;
-        self.generation += 1;
-        self.window.clear();
+    const fn enter(&mut self, reason: TripReason, next_probe: Mono, now: Mono) {
+        if !self.is_latched() {
+            self.state = BreakerState::Open { reason, since: now, next_probe };
+        }
     }
 }
-
-#[cfg(test)]
-mod tests;

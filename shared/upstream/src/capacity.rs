@@ -1,10 +1,12 @@
 //! Learns the concurrency limit of a replica: the calls that keep its server busy without a queue of its own.
 //!
-//! There is no limit until the server has shown a queue. Its gauges decide if it has them (`reports`), and otherwise the
-//! response times (`onset`, then `rounds`). A server that refuses its excess also bounds the limit by that (`refusals`).
-//! Calls and response times are those of all edges of the region, and each edge adopts the limit that was set last.
+//! There is no limit until the server has shown a queue or refused its excess (`refusals`). Its gauges show a queue if it has
+//! them (`reports`), and otherwise `probes` and response times (`onset`, then `rounds`). Evidence holds the limit for a short
+//! time. Then it *lapses*: it doubles each second, and soon ends. Calls and response times are those of all edges of the
+//! region, and each edge adopts the limit that was set last.
 
 mod onset;
+mod probes;
 mod refusals;
 mod reports;
 mod rounds;
@@ -20,6 +22,7 @@ use wire::regions::{LearnedLimit, LimitSource};
 use crate::speed::rounded;
 use crate::{Availability, ServerLoad};
 use onset::OnsetDetector;
+use probes::QueueProbes;
 pub(crate) use refusals::Refusal;
 use refusals::RefusalTracker;
 pub use reports::ReportCoverage;
@@ -27,26 +30,29 @@ use reports::ReportTracker;
 use rounds::RoundController;
 pub(crate) use sample::TimingSample;
 
-/// A limit that calls do not reach ends after this time. One from refusals is cheap to learn again.
-const QUEUE_LIMIT_TTL: Duration = Duration::from_secs(600);
-const REFUSAL_LIMIT_TTL: Duration = Duration::from_secs(60);
-/// The edge that set a limit from response times adjusts it alone, until it has not done so for this time and this many
-/// call durations.
-const TAKEOVER: (Duration, f64) = (Duration::from_secs(15), 10.0);
+/// How long a queue holds a limit, and a refusal.
+const QUEUE_HOLD: Duration = Duration::from_secs(4);
+const REFUSAL_HOLD: Duration = Duration::from_millis(500);
+/// The time for which a lapsed limit grows before it ends.
+const GROWTH: Duration = Duration::from_secs(2);
+/// A full server refuses a call beyond a lapsed limit within this time.
+const REFUSAL_DELAY: Duration = Duration::from_millis(250);
+/// Shorter calls adjust a limit as soon as probes would, in seconds.
+const MIN_PROBED_CALL_S: f64 = 0.5;
 /// The time in which a call must replace one that has ended, in seconds.
 const REFILL_S: f64 = 0.05;
-/// The value of a limit that was removed.
+/// The limit of a server that has room.
 const UNLIMITED: u32 = u32::MAX;
 
 /// The learned limit of one replica.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CapacityEstimator {
-    queue_limit: Option<DatedLimit>,
-    refusal_limit: Option<DatedLimit>,
+    limit: Option<DatedLimit>,
     reports: ReportTracker,
     /// For whole responses, and for streams.
     onsets: [OnsetDetector; 2],
     rounds: RoundController,
+    probes: QueueProbes,
     refusals: RefusalTracker,
     /// EWMA of the duration of a call, in seconds; 0 until one has ended.
     call_s: f64,
@@ -56,6 +62,8 @@ pub(crate) struct CapacityEstimator {
 struct DatedLimit {
     calls: u32,
     expires: Mono,
+    /// Whether the server has shown a queue, and not only refusals.
+    has_queue: bool,
     /// Whether this edge set it.
     is_own: bool,
 }
@@ -63,13 +71,19 @@ struct DatedLimit {
 impl CapacityEstimator {
     /// The most calls that all edges together should have at the replica.
     pub(crate) fn limit(&self, now: Mono) -> Option<u32> {
-        in_force(self.queue_limit, now).into_iter().chain(in_force(self.refusal_limit, now)).min()
+        let limit = self.in_force(now)?;
+        Some(rounded((f64::from(limit.calls) * limit.lapsed(now).as_secs_f64().exp2()).ceil()))
+    }
+
+    /// The same, if further calls would wait in the server's queue.
+    pub(crate) fn queue_limit(&self, now: Mono) -> Option<u32> {
+        self.in_force(now).filter(|limit| limit.has_queue).and_then(|_limit| self.limit(now))
     }
 
     /// The calls that the server runs at once, which is the limit without its headroom.
     pub(crate) fn slots(&self, now: Mono) -> Option<u32> {
-        let running = in_force(self.queue_limit, now).map(|limit| (limit - limit.div_ceil(9)).max(1));
-        running.into_iter().chain(in_force(self.refusal_limit, now)).min()
+        let DatedLimit { calls, has_queue, .. } = self.in_force(now)?;
+        Some(if has_queue { (calls - calls.div_ceil(9)).max(1) } else { calls })
     }
 
     /// The mean duration of recent calls, if one has ended.
@@ -85,30 +99,103 @@ impl CapacityEstimator {
         self.refusals.availability(now)
     }
 
+    /// Judges the evidence that consists in waiting. Call it a few times a second.
+    pub(crate) fn tick(&mut self, calls: u32, now: Mono) {
+        if !self.uses_timing(now) {
+            return;
+        }
+        match self.in_force(now).filter(|limit| limit.has_queue) {
+            None => {
+                let running = self.call_duration().and_then(|usual| self.probes.running_in_burst(usual, now));
+                running
+                    .into_iter()
+                    .for_each(|running| self.set_queue_limit(with_headroom(running.into(), 0.0), now));
+            }
+            Some(limit) if limit.lapsed(now) > Duration::ZERO => {
+                if let Some(grown) = self.limit(now).filter(|_| self.probes.is_waiting(now)) {
+                    self.set_queue_limit(grown, now);
+                }
+            }
+            // The last round's queue stands while the limit is reached. Another edge takes over only from a silent one.
+            Some(limit) => {
+                let margin = QUEUE_HOLD / if limit.is_own { 2 } else { 4 };
+                if calls >= limit.calls - limit.calls / 4 && limit.lapsed(now + margin) > Duration::ZERO {
+                    self.limit = Some(DatedLimit::of_queue(limit.calls, now));
+                }
+            }
+        }
+    }
+
     /// Records the server's gauges, read while the edges had `calls` there.
     pub(crate) fn on_report(&mut self, load: ServerLoad, calls: u32, now: Mono) {
-        let limit = in_force(self.queue_limit, now);
+        let limit = self.in_force(now).filter(|limit| limit.has_queue).map(|limit| limit.calls);
         if let Some(limit) = self.reports.observe(load, calls, limit, self.call_s, now) {
             self.set_queue_limit(limit, now);
         }
     }
 
+    /// Records the response to a call that `began` then.
+    pub(crate) fn on_response(&mut self, began: Mono) {
+        self.probes.on_response(began);
+    }
+
+    /// Records the end of a client's call, which leaves `calls` at the replica.
+    pub(crate) fn on_end(&mut self, calls: u32, now: Mono) {
+        self.probes.on_end();
+        if calls == 0 {
+            self.set_queue_limit(UNLIMITED, now);
+        }
+    }
+
     /// Records a call that has succeeded.
     pub(crate) fn on_success(&mut self, sample: TimingSample, now: Mono) {
-        if let Some(limit) = self.refusals.on_success(sample.calls, in_force(self.refusal_limit, now)) {
-            self.refusal_limit = Some(DatedLimit::own(limit, now + REFUSAL_LIMIT_TTL));
-        }
+        self.refusals.on_success(sample.calls);
         self.add_timing(sample, now);
         self.review_timing(sample.is_stream, now);
     }
 
     /// Records a call of another edge that has succeeded.
     pub(crate) fn on_remote_success(&mut self, sample: TimingSample, now: Mono) {
+        self.probes.on_end();
         self.add_timing(sample, now);
         // All edges hear of it at once. If each then set a limit, they could adopt each other's, and none would adjust it.
-        if in_force(self.queue_limit.filter(|limit| limit.is_own), now).is_some() {
+        if self.in_force(now).is_some_and(|limit| limit.is_own && limit.has_queue) {
             self.review_timing(sample.is_stream, now);
         }
+    }
+
+    /// Returns whether a probe should follow a call that makes `calls`, because a burst may exceed the server's slots.
+    pub(crate) fn take_probe_in_burst(&mut self, calls: u32, now: Mono) -> bool {
+        self.uses_timing(now) && self.in_force(now).is_none() && self.probes.take_in_burst(calls, now)
+    }
+
+    /// Whether a probe should look for room at a server that has `calls`.
+    pub(crate) fn is_probe_due(&self, calls: u32, now: Mono) -> bool {
+        let is_due = match self.in_force(now).filter(|limit| limit.has_queue) {
+            Some(limit) => limit.is_own && calls >= limit.calls && self.probes.is_due_at_limit(now),
+            None => self.probes.is_due_to_refute(now),
+        };
+        is_due && self.uses_timing(now) && self.call_s >= MIN_PROBED_CALL_S
+    }
+
+    pub(crate) fn begin_probe(&mut self, calls_ahead: u32, now: Mono) {
+        self.probes.begin(calls_ahead, now);
+    }
+
+    pub(crate) fn end_probe(&mut self, sent: Mono, is_answered: bool, now: Mono) {
+        if is_answered && self.probes.refute_queue(now.since(sent), self.call_duration().unwrap_or_default())
+        {
+            // The calls have become longer, so earlier times are no measure for them.
+            self.onsets = Default::default();
+        }
+        if self.probes.end(sent, is_answered, now) {
+            self.set_queue_limit(UNLIMITED, now);
+        }
+    }
+
+    /// Ends a limit that has lapsed, and that no refusal has renewed.
+    pub(crate) fn remove_lapsed(&mut self, now: Mono) {
+        self.limit.take_if(|limit| limit.lapsed(now) >= REFUSAL_DELAY);
     }
 
     /// Whether response times decide on the limit, because the server gives no gauges.
@@ -126,43 +213,53 @@ impl CapacityEstimator {
 
     /// Returns whether a server that has refused a call is busy; otherwise it has failed.
     pub(crate) fn on_refusal(&mut self, refusal: Refusal, now: Mono) -> bool {
-        let limit = in_force(self.refusal_limit, now);
-        let is_busy = self.refusals.on_refusal(refusal, limit.is_some(), now);
-        if is_busy && (self.refusals.is_repeated() || limit.is_some_and(|limit| refusal.ahead >= limit - 1)) {
+        let known = self.in_force(now);
+        let is_busy = self.refusals.on_refusal(refusal, known.is_some(), now);
+        let is_repeated = self.refusals.is_repeated();
+        let is_at_limit = known.is_some_and(|limit| refusal.ahead >= limit.calls - 1);
+        if is_busy && (is_repeated || (is_at_limit && self.refusals.exceeds_accepted(refusal))) {
             // Other edges' counts lag, so one refusal takes back only one step.
-            let calls = limit
-                .filter(|_| !self.refusals.is_repeated())
-                .map_or(refusal.others, |limit| refusal.others.clamp(limit - 1, limit));
-            self.refusal_limit = Some(DatedLimit::own(calls, now + REFUSAL_LIMIT_TTL));
+            let least = known.filter(|_| !is_repeated).map_or(1, |limit| (limit.calls - 1).max(1));
+            let calls = refusal.others.min(self.limit(now).unwrap_or(UNLIMITED)).max(least);
+            let expires = self.refusals.paused_until.max(now) + REFUSAL_HOLD + GROWTH;
+            let queue = known.filter(|limit| limit.has_queue && limit.expires > expires);
+            let expires = queue.map_or(expires, |limit| limit.expires);
+            self.limit = Some(DatedLimit { calls, expires, has_queue: queue.is_some(), is_own: true });
         }
         is_busy
     }
 
-    /// The limits that this edge has set, for the others.
-    pub(crate) fn announcements(&self, now: Mono) -> impl Iterator<Item = LearnedLimit> + use<> {
+    /// The limit if this edge has set it, for the others.
+    pub(crate) fn announcement(&self, now: Mono) -> Option<LearnedLimit> {
+        let limit = self.in_force(now).filter(|limit| limit.is_own)?;
         let paces = self.rounds.unloaded_paces.map(|pace| rounded(pace * 1e6));
-        let limits =
-            [(self.queue_limit, LimitSource::Queue { paces }), (self.refusal_limit, LimitSource::Refusals)];
-        limits.into_iter().filter_map(move |(limit, source)| {
-            let limit = limit.filter(|limit| limit.is_own && now < limit.expires)?;
-            let ttl_ms = u32::try_from(limit.expires.since(now).as_millis()).ok()?;
-            Some(LearnedLimit { calls: limit.calls, ttl_ms, source })
+        Some(LearnedLimit {
+            calls: limit.calls,
+            ttl_ms: u32::try_from(limit.expires.since(now).as_millis()).ok()?,
+            source: if limit.has_queue { LimitSource::Queue { paces } } else { LimitSource::Refusals },
         })
     }
 
-    /// Adopts another edge's limit, unless this edge knows a newer one.
+    /// Adopts another edge's limit, unless this edge has set one that lasts longer.
     pub(crate) fn adopt(&mut self, theirs: LearnedLimit, now: Mono) {
-        let expires = now + Duration::from_millis(theirs.ttl_ms.into()).min(QUEUE_LIMIT_TTL);
-        let known = match theirs.source {
-            LimitSource::Queue { .. } => &mut self.queue_limit,
-            LimitSource::Refusals => &mut self.refusal_limit,
-        };
-        if known.is_none_or(|known| known.expires < expires) {
-            *known = Some(DatedLimit { is_own: false, ..DatedLimit::own(theirs.calls, expires) });
-            if let LimitSource::Queue { paces } = theirs.source {
-                self.rounds = RoundController::new(paces.map(|pace| f64::from(pace) / 1e6), now);
-            }
+        let expires = now + Duration::from_millis(theirs.ttl_ms.into()).min(QUEUE_HOLD + GROWTH);
+        if self.limit.is_some_and(|known| known.is_own && known.expires > expires) {
+            return;
         }
+        let has_queue = theirs.source != LimitSource::Refusals;
+        self.limit = (theirs.calls != UNLIMITED).then(|| DatedLimit {
+            calls: theirs.calls.max(1),
+            expires,
+            has_queue,
+            is_own: false,
+        });
+        if let LimitSource::Queue { paces } = theirs.source {
+            self.rounds = RoundController::new(paces.map(|pace| f64::from(pace) / 1e6), now);
+        }
+    }
+
+    fn in_force(&self, now: Mono) -> Option<DatedLimit> {
+        self.limit.filter(|limit| now < limit.expires)
     }
 
     fn add_timing(&mut self, sample: TimingSample, now: Mono) {
@@ -174,13 +271,13 @@ impl CapacityEstimator {
     }
 
     fn review_timing(&mut self, is_stream: bool, now: Mono) {
-        let patience = TAKEOVER.0.max(Duration::from_secs(rounded(self.call_s * TAKEOVER.1).into()));
-        let is_adjusted_elsewhere =
-            |limit: DatedLimit| !limit.is_own && limit.expires + patience > now + QUEUE_LIMIT_TTL;
-        if !self.uses_timing(now) || self.queue_limit.is_some_and(is_adjusted_elsewhere) {
+        let limit = self.in_force(now).filter(|limit| limit.has_queue);
+        if !self.uses_timing(now)
+            || limit.is_some_and(|limit| !limit.is_own || limit.lapsed(now) > Duration::ZERO)
+        {
             return;
         }
-        if let Some(limit) = in_force(self.queue_limit, now) {
+        if let Some(DatedLimit { calls: limit, .. }) = limit {
             for (pace, onset) in self.rounds.unloaded_paces.iter_mut().zip(&self.onsets) {
                 if *pace <= 0.0 {
                     *pace = onset.pace_below(limit).unwrap_or(0.0);
@@ -189,26 +286,37 @@ impl CapacityEstimator {
             if let Some(limit) = self.rounds.next_limit(limit, self.call_s, now) {
                 self.set_queue_limit(limit, now);
             }
-        } else if let Some(onset) = self.onsets.get(usize::from(is_stream)).and_then(OnsetDetector::detect) {
+        } else if let Some(onset) = self.onsets.get(usize::from(is_stream)).and_then(OnsetDetector::detect)
+            && (self.call_s < MIN_PROBED_CALL_S || self.probes.confirm_queue(now))
+        {
             self.rounds = RoundController::after_onset(&onset, is_stream, now);
             self.set_queue_limit(onset.limit, now);
         }
     }
 
+    /// Holds the limit at `calls`, or lets a queue's limit lapse if that is [`UNLIMITED`].
     fn set_queue_limit(&mut self, calls: u32, now: Mono) {
-        self.queue_limit = Some(DatedLimit::own(calls, now + QUEUE_LIMIT_TTL));
+        if calls != UNLIMITED {
+            self.limit = Some(DatedLimit::of_queue(calls, now));
+        } else if let Some(limit) = self.limit.as_mut().filter(|limit| limit.has_queue) {
+            (limit.expires, limit.is_own) =
+                (limit.expires.min(now + GROWTH.saturating_sub(REFUSAL_DELAY)), true);
+        } else {
+            return;
+        }
         self.rounds.restart(now);
     }
 }
 
 impl DatedLimit {
-    fn own(calls: u32, expires: Mono) -> Self {
-        Self { calls: calls.max(1), expires, is_own: true }
+    fn of_queue(calls: u32, now: Mono) -> Self {
+        Self { calls: calls.max(1), expires: now + QUEUE_HOLD + GROWTH, has_queue: true, is_own: true }
     }
-}
 
-fn in_force(limit: Option<DatedLimit>, now: Mono) -> Option<u32> {
-    limit.filter(|limit| now < limit.expires && limit.calls != UNLIMITED).map(|limit| limit.calls)
+    /// The time since its evidence ran out.
+    fn lapsed(self, now: Mono) -> Duration {
+        (now + GROWTH).since(self.expires)
+    }
 }
 
 /// The limit for a server that runs `running` calls and ends `rate` a second. The headroom keeps its slots filled, and

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::Mono;
 
-use crate::{BreakerOutcome, CircuitBreaker, TripReason};
+use crate::{CircuitBreaker, TripReason};
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,8 +74,8 @@ impl CheckTracker {
     /// Applies an outcome to the replica's breaker. `random` is any random number.
     pub fn record(&mut self, outcome: CheckOutcome, breaker: &mut CircuitBreaker, now: Mono, random: u64) {
         if outcome == CheckOutcome::Passed {
-            if self.failures > 0 && breaker.tripped().is_some() {
-                breaker.record(breaker.generation(), BreakerOutcome::Responded(Duration::ZERO), now, random);
+            if self.failures > 0 {
+                breaker.close(now);
             }
             *self = Self { last: Some(now), is_trusted: true, ..Self::default() };
             return;
@@ -92,14 +92,13 @@ impl CheckTracker {
 mod tests {
     use super::CheckOutcome::{Down, Failed, Passed};
     use super::*;
-    use crate::BreakerOptions;
 
     const NOW: Mono = Mono::ZERO;
 
     #[test]
     fn a_check_that_never_passed_ejects_a_serving_replica_only_once() {
         let mut check = CheckTracker::default();
-        let mut breaker = CircuitBreaker::new(BreakerOptions::default(), NOW);
+        let mut breaker = CircuitBreaker::default();
         (0..3).for_each(|_| check.record(Failed, &mut breaker, NOW, 0));
         assert!(breaker.tripped().is_some() && !check.is_down());
         breaker.reset(NOW);
@@ -113,7 +112,7 @@ mod tests {
     #[test]
     fn a_pass_returns_only_a_replica_that_the_check_saw_failing() {
         let mut check = CheckTracker::default();
-        let mut breaker = CircuitBreaker::new(BreakerOptions::default(), NOW);
+        let mut breaker = CircuitBreaker::default();
         breaker.open(TripReason::Broken, NOW, 0);
         check.record(Passed, &mut breaker, NOW, 0);
         assert!(breaker.tripped().is_some());

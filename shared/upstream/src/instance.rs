@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use base::Mono;
+use base::{Mono, Tokens};
 
 use crate::UpstreamLimits;
 use crate::limits::{ReplenishedAt, UpstreamRates};
+use crate::pauses::{RateLimitResponse, RatePauses};
 
 /// Upper bound on a cooldown requested by `Retry-After`.
 pub(crate) const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -36,7 +37,7 @@ pub enum HealthSignal {
     ModelMissing,
     /// The key hit a rate limit of the model, with the `Retry-After` delay if there was one.
     RateLimited(Option<Duration>),
-    /// The same for a quota of all of the key's models.
+    /// The key's account has no credit or quota left.
     AccountLimited(Option<Duration>),
 }
 
@@ -106,9 +107,9 @@ pub struct InstanceLimiter {
     outstanding: u32,
     max_streams: Option<u32>,
     streams: u32,
+    /// The end of the cooldown that an overloaded upstream requested.
     retry_after_until: Mono,
-    /// The part of that cooldown that a rate limit response requested.
-    rate_limited_until: Mono,
+    pauses: RatePauses,
 }
 
 impl InstanceLimiter {
@@ -121,7 +122,7 @@ impl InstanceLimiter {
             max_streams: limits.streams,
             streams: 0,
             retry_after_until: Mono::ZERO,
-            rate_limited_until: Mono::ZERO,
+            pauses: RatePauses::default(),
         }
     }
 
@@ -150,9 +151,9 @@ impl InstanceLimiter {
             .map_or(Availability::Free, |ready_at| Availability::Full { until: Some(ready_at) })
     }
 
-    /// The end of the cooldown after a rate limit response, if one is running.
-    pub fn rate_limited_until(&self, now: Mono) -> Option<Mono> {
-        Some(self.rate_limited_until).filter(|until| now < *until)
+    /// The end of the pause that a rate limit response has requested for calls with this `input`.
+    pub fn rate_limited_until(&self, input: Tokens, now: Mono) -> Option<Mono> {
+        self.pauses.blocks_until(input, now)
     }
 
     /// When the configured rates admit a call of `tokens`, or `None` if they do now.
@@ -196,18 +197,20 @@ impl InstanceLimiter {
         self.rates.refund_request();
     }
 
-    /// Releases a slot, and starts a cooldown if the upstream requested one.
-    pub fn end(&mut self, health: HealthSignal, now: Mono) {
+    /// Releases the slot of a call with this `input`, and starts a cooldown if the upstream requested one.
+    pub fn end(&mut self, health: HealthSignal, input: Tokens, now: Mono) {
         self.outstanding = self.outstanding.saturating_sub(1);
-        if let HealthSignal::Overloaded(wait)
-        | HealthSignal::RateLimited(Some(wait))
-        | HealthSignal::AccountLimited(Some(wait)) = health
-        {
-            self.retry_after_until = self.retry_after_until.max(now + wait.min(MAX_RETRY_AFTER));
-            if !matches!(health, HealthSignal::Overloaded(_)) {
-                self.rate_limited_until = self.retry_after_until;
+        let (input, wait) = match health {
+            HealthSignal::RateLimited(Some(wait)) => (input, wait),
+            HealthSignal::AccountLimited(Some(wait)) => (Tokens(0), wait),
+            HealthSignal::Overloaded(wait) => {
+                self.retry_after_until = self.retry_after_until.max(now + wait.min(MAX_RETRY_AFTER));
+                return;
             }
-        }
+            _without_a_wait => return,
+        };
+        let response = RateLimitResponse { input, began: now, wait: Some(wait.min(MAX_RETRY_AFTER)) };
+        self.pauses.record_limit(response, now, 0);
     }
 }
 
@@ -230,14 +233,14 @@ mod tests {
             (instance.availability(0, at(0)), instance.acquire(0, at(0))),
             (Availability::Full { until: None }, None)
         );
-        instance.end(HealthSignal::Good, at(0));
+        instance.end(HealthSignal::Good, Tokens(0), at(0));
         assert_eq!(instance.availability(0, at(0)), Availability::Free);
     }
 
     #[test]
     fn a_paced_instance_is_left_alone_and_counts_no_failure() {
         let mut instance = InstanceLimiter::new(&UpstreamLimits::default());
-        instance.end(HealthSignal::Overloaded(Duration::from_secs(2)), at(0));
+        instance.end(HealthSignal::Overloaded(Duration::from_secs(2)), Tokens(0), at(0));
         assert_eq!(instance.availability(0, at(1999)), Availability::Ejected { until: at(2000) });
         assert_eq!(instance.availability(0, at(2000)), Availability::Free);
     }

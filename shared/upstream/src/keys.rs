@@ -1,47 +1,29 @@
 //! Load balancing and failover among the API keys of one provider account.
 //!
 //! A call takes the first available key that it prefers, which keeps a conversation with its prompt cache. Other calls
-//! are spread by smooth weighted round-robin. A key is taken out of rotation in these cases:
+//! are spread by smooth weighted round-robin. Circuit breakers take a key out of rotation, for those whom the evidence concerns:
 //!
-//! - Rejected credential: suspended for 10 to 20 s, doubling with each further rejection up to 5 to 10 minutes. Then
-//!   one call probes it before any other key, and fails over if it is rejected.
-//! - A model denied to two tenants in a row: suspended in the same way, for that model only. If a second model is
-//!   suspended before the key has served any call, it is suspended for all. One tenant's denials only make that tenant
-//!   prefer other keys.
-//! - Rate limit with `Retry-After`: the model pauses for that time, at most 10 minutes.
-//! - Rate limit without `Retry-After`: the model pauses for 1 to 2 s. Until a call succeeds, this doubles with each such
-//!   response to a later call, up to 30 to 60 s.
-//! - A quota of the account, or two paused models: the whole key pauses in the same way.
-//! - Reported quota too low for the call: skipped for that model until the quota resets.
+//! - A rejected credential, or an account without credit: for all calls. When the breaker is half-open, one call tests
+//!   the key before any other, and fails over if it is rejected.
+//! - A model denied to two tenants in a row: for that model. If a second model is suspended before the key has served any
+//!   call, for all. One tenant's denials only make that tenant prefer other keys.
+//! - A rate limit: for calls of that model and about that size or more, as long as `Retry-After` asks or by a backoff.
+//!   While two models are paused for all sizes, so is the whole key.
 //!
+//! A key whose reported quota is too low for a call is skipped for that model until the quota resets.
 //! A key's configured limits cover all models together. Failures that are not specific to the key are ignored here.
 
 use std::time::Duration;
 
-use base::{Backoff, ModelName, Mono, Name, TenantName};
+use base::{ModelName, Mono, Name, TenantName, Tokens};
 
 use crate::{HealthSignal, ProviderQuota, UpstreamLimits};
-use key::{CallEnd, KeyReadiness, PooledKey};
+use key::{KeyReadiness, PooledKey};
 
-mod denials;
 mod key;
 mod models;
-/// Another node's report must extend a running pause by more than this. A smaller difference is the report's transit
-/// time.
-const MIN_EXTENSION: Duration = Duration::from_secs(1);
-
 #[cfg(test)]
 mod tests;
-
-/// Suspension of a rejected key. It is longer than for a failed model server: a key seldom recovers by itself, and each
-/// probe costs a call one round trip.
-const SUSPENSION_BACKOFF: Backoff = Backoff { first: Duration::from_secs(20), cap: Duration::from_secs(600) };
-
-/// Upper bound on a cooldown requested by `Retry-After`.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
-
-/// Cooldown of a key that was rate-limited without `Retry-After`. Provider rate limits reset within a minute.
-const RATE_LIMIT_BACKOFF: Backoff = Backoff { first: Duration::from_secs(2), cap: Duration::from_secs(60) };
 
 /// If a quota resets within this time, calls queue for the key as they do for a slot. Otherwise the key counts as
 /// blocked.
@@ -65,6 +47,7 @@ pub struct KeyRequest<'a> {
     pub tenant: &'a TenantName,
     /// Upper bound on the call's tokens.
     pub tokens: u64,
+    pub input: Tokens,
     /// Whether the response is streamed.
     pub stream: bool,
     /// Whether a running call may be waiting for this one, which therefore ignores the limit of concurrency.
@@ -102,10 +85,12 @@ pub struct KeyBlock {
 /// The reason why a key is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyBlockReason {
-    /// The provider rate-limited the key, or its quota is exhausted.
+    /// The provider rate-limited the key, or reported too little quota for the model.
     RateLimited,
     /// The provider rejected the credential or denied the model.
     Suspended,
+    /// The key's account has no credit or quota left.
+    NoCredit,
 }
 
 /// The event that took a key out of rotation.
@@ -128,6 +113,8 @@ pub struct KeyTicket {
     model: ModelName,
     tenant: TenantName,
     serial: u64,
+    began: Mono,
+    input: Tokens,
     tokens: u64,
     /// When the rate limit has replenished those tokens.
     replenished_at: crate::limits::ReplenishedAt,
@@ -212,19 +199,12 @@ impl KeyPool {
     }
 
     /// Acquires a slot on a key that is not in `tried`. Returns `None` if availability changed since it was checked.
-    /// `random` is any random number.
-    pub fn acquire(
-        &mut self,
-        call: KeyRequest<'_>,
-        tried: &[Name],
-        now: Mono,
-        random: u64,
-    ) -> Option<KeyTicket> {
+    pub fn acquire(&mut self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> Option<KeyTicket> {
         let chosen = self.choose(call, tried, now)?;
         self.serial += 1;
         let serial = self.serial;
         let key = self.keys.get_mut(chosen)?;
-        let replenished_at = key.acquire(serial, call, now, random);
+        let replenished_at = key.acquire(call, now);
         let name = key.settings.name.clone();
         let model = call.model.clone();
         Some(KeyTicket {
@@ -232,6 +212,8 @@ impl KeyPool {
             model,
             tenant: call.tenant.clone(),
             serial,
+            began: now,
+            input: call.input,
             tokens: call.tokens,
             replenished_at,
             stream: call.stream,
@@ -289,9 +271,9 @@ impl KeyPool {
     }
 
     /// Records that a response started, which proves the key valid before the call ends.
-    pub fn record_response(&mut self, ticket: &KeyTicket) {
+    pub fn record_response(&mut self, ticket: &KeyTicket, now: Mono) {
         if let Some(key) = self.key_for(ticket) {
-            key.record_response(ticket);
+            key.record_response(ticket, now);
         }
     }
 
@@ -319,8 +301,7 @@ impl KeyPool {
         now: Mono,
         random: u64,
     ) -> Option<CooldownCause> {
-        let last_serial = self.serial;
-        self.key_for(ticket)?.end(CallEnd { ticket, health, now, random, last_serial })
+        self.key_for(ticket)?.end(ticket, health, now, random)
     }
 
     /// When the configured rates of an unblocked key first admit the call; `None` if one does now, or there is none.
@@ -330,7 +311,7 @@ impl KeyPool {
         unblocked.map(|key| key.over_rate_until(call.tokens, now)).min().flatten()
     }
 
-    /// The running pauses: each one's key, its model unless it covers all, and its end.
+    /// The running pauses of calls of all sizes: each one's key, its model unless it covers all, and its end.
     pub fn pauses(&self, now: Mono) -> impl Iterator<Item = (&Name, Option<&ModelName>, Mono)> {
         self.keys
             .iter()
@@ -373,114 +354,5 @@ impl KeyModelStatus {
             || self.exhausted.is_some()
             || self.requests.is_some()
             || self.tokens.is_some()
-    }
-}
-
-/// A pause, with the backoff for rate limit responses that have no `Retry-After`.
-#[derive(Clone, Copy, Debug, Default)]
-struct Pause {
-    until: Mono,
-    /// Consecutive responses without `Retry-After`.
-    rounds: u32,
-    /// Calls up to this serial number started before the latest such response, and are ignored.
-    after: u64,
-}
-
-impl Pause {
-    /// Records a rate limit response that asked to `wait`.
-    fn record_limit(&mut self, wait: Option<Duration>, end: CallEnd<'_>) {
-        let wait = match wait {
-            Some(_) if base::mutant!(PaceIgnored) => return,
-            Some(wait) => wait.min(MAX_RETRY_AFTER),
-            None if end.ticket.serial <= self.after => return,
-            None => {
-                let wait = RATE_LIMIT_BACKOFF.delay(self.rounds, end.random);
-                (self.rounds, self.after) = (self.rounds.saturating_add(1), end.last_serial);
-                wait
-            }
-        };
-        self.until = self.until.max(end.now + wait);
-    }
-
-    /// Records that call `serial` succeeded.
-    const fn record_success(&mut self, serial: u64) {
-        if serial > self.after {
-            self.rounds = 0;
-        }
-    }
-
-    /// Adopts another node's pause. Returns whether it was news.
-    fn adopt(&mut self, wait: Duration, now: Mono) -> bool {
-        let until = now + wait.min(MAX_RETRY_AFTER);
-        let is_news = until > if self.until > now { self.until + MIN_EXTENSION } else { now };
-        if is_news {
-            self.until = until;
-        }
-        is_news
-    }
-}
-
-/// Whether a key's credential is usable, suspended or being probed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CredentialState {
-    /// The provider accepts the credential, as far as is known.
-    Accepted,
-    /// The provider rejected the credential.
-    Suspended { until: Mono, round: u32 },
-    /// One call is probing. Another may start after `stale`.
-    Probing { serial: u64, stale: Mono, round: u32 },
-}
-
-impl CredentialState {
-    /// The time until which no call may use the credential.
-    const fn suspended(self) -> Option<Mono> {
-        match self {
-            Self::Accepted => None,
-            Self::Suspended { until, .. } | Self::Probing { stale: until, .. } => Some(until),
-        }
-    }
-
-    /// A suspension that follows `round` earlier ones.
-    fn suspension(round: u32, now: Mono, random: u64) -> Self {
-        Self::Suspended { until: now + SUSPENSION_BACKOFF.delay(round, random), round }
-    }
-
-    /// Transition when call `serial` starts.
-    fn on_call_start(self, serial: u64, now: Mono, random: u64) -> Self {
-        match self {
-            Self::Accepted => Self::Accepted,
-            Self::Suspended { round, .. } | Self::Probing { round, .. } => {
-                Self::Probing { serial, stale: now + SUSPENSION_BACKOFF.delay(round, random), round }
-            }
-        }
-    }
-
-    /// Transition when the response to call `serial` starts.
-    fn on_response(self, serial: u64) -> Self {
-        self.on_call_end(serial, HealthSignal::Good, Mono::ZERO, 0)
-    }
-
-    /// Transition when call `serial` ends. Calls that started before a suspension cannot lift it.
-    fn on_call_end(self, serial: u64, health: HealthSignal, now: Mono, random: u64) -> Self {
-        let suspended = |round| Self::suspension(round, now, random);
-        match (self, health) {
-            (Self::Accepted, HealthSignal::AuthRejected) => suspended(0),
-            (Self::Probing { serial: probe, round, .. }, health) if probe == serial => match health {
-                // A rate limit response proves that the credential is valid.
-                HealthSignal::Good | HealthSignal::RateLimited(_) | HealthSignal::AccountLimited(_) => {
-                    Self::Accepted
-                }
-                HealthSignal::AuthRejected => suspended(round.saturating_add(1)),
-                HealthSignal::Unknown
-                | HealthSignal::Failed
-                | HealthSignal::TimedOut
-                | HealthSignal::Broken
-                | HealthSignal::ModelForbidden
-                | HealthSignal::ModelMissing
-                | HealthSignal::Busy
-                | HealthSignal::Overloaded(_) => Self::Suspended { until: now, round },
-            },
-            (unchanged @ (Self::Accepted | Self::Suspended { .. } | Self::Probing { .. }), _) => unchanged,
-        }
     }
 }

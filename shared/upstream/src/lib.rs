@@ -13,8 +13,10 @@ mod check;
 mod gauges;
 mod instance;
 mod keys;
+mod latency;
 mod limits;
 mod overload;
+mod pauses;
 mod queue;
 mod quota;
 mod regional_speeds;
@@ -23,17 +25,15 @@ mod replicas;
 mod retry_after;
 pub mod sharing;
 mod silence;
-mod slow_model;
 mod slowdown;
 mod speed;
-mod streak;
 mod tenant_failures;
 mod verdict;
 mod window;
 
 pub use activity::EngineActivity;
 pub use affinity::{AffinityId, AffinityRank, PrefixIndex, PrefixMatches};
-pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
+pub use breaker::{CircuitBreaker, TenantBreakers, TripReason};
 pub use capacity::ReportCoverage;
 pub use check::{CheckOutcome, CheckTracker};
 pub use gauges::ServerLoad;
@@ -42,6 +42,7 @@ pub use keys::{
     CooldownCause, KeyAvailability, KeyBlock, KeyBlockReason, KeyModelStatus, KeyPool, KeyRequest,
     KeySettings, KeyStatus, KeyTicket,
 };
+pub use latency::LatencyDetector;
 pub use limits::UpstreamLimits;
 pub use overload::{OverloadDetector, TARGET_DELAY};
 pub use queue::{
@@ -49,13 +50,13 @@ pub use queue::{
 };
 pub use quota::{ProviderQuota, QuotaRemainder};
 pub use regional_speeds::RegionalSpeeds;
-pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket, planned_replicas};
+pub use replicas::{
+    BreakerOptions, CallFlow, Occupancy, QueuePlace, ReplicaBalancer, ReplicaTicket, planned_replicas,
+};
 pub use retry_after::retry_after;
-pub use silence::{CallWork, SilenceDetector, SilenceTicket, Suspicion, VERDICT_SILENCE, WaitOutcome};
-pub use slow_model::SlowModelBreaker;
+pub use silence::{CallWork, SilenceDetector, SilenceTicket, VERDICT_SILENCE, WaitOutcome};
 pub use slowdown::SlowdownDetector;
 pub use speed::ModelSpeed;
-pub use streak::FailureStreak;
 pub use tenant_failures::TenantFailureFilter;
 pub use verdict::{FailureVerdict, UpstreamFault, classify_fault, classify_status};
-pub use window::{BreakerOutcome, OutcomeCounts, OutcomeWindow, TripReason};
+pub use window::{BreakerOutcome, OutcomeCounts, OutcomeWindow};

@@ -221,7 +221,8 @@ impl<T> WeightedFairQueue<T> {
         Ok(id)
     }
 
-    fn is_full_for(&self, tenant: &TenantName) -> bool {
+    /// Whether a call of `tenant` would be refused, or displace another.
+    pub fn is_full_for(&self, tenant: &TenantName) -> bool {
         let of_tenant = self.flows.get(tenant).map_or(0, TenantFlow::len);
         self.depths.iter().sum::<usize>() >= self.limits.total || of_tenant >= self.limits.per_tenant
     }

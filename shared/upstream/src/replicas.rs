@@ -5,8 +5,10 @@
 
 mod choice;
 mod empty;
+mod health;
 mod limit;
 mod outliers;
+mod shares;
 mod timing;
 mod weights;
 
@@ -18,10 +20,13 @@ use wire::catalog::{BalancePolicy, SpeedProfile};
 use crate::capacity::CapacityEstimator;
 use crate::speed::learned::{CallSample, PoolEstimate, ReplicaEstimate};
 use crate::{
-    AffinityId, BreakerGeneration, BreakerOptions, BreakerOutcome, CircuitBreaker, ModelSpeed, PrefixMatches,
-    ServerLoad, TenantFailureFilter,
+    AffinityId, BreakerOutcome, CircuitBreaker, ModelSpeed, OutcomeWindow, PrefixMatches, ServerLoad,
+    TenantFailureFilter,
 };
 use choice::CacheIntake;
+pub use health::BreakerOptions;
+pub use limit::QueuePlace;
+pub use shares::CallFlow;
 use weights::ReplicaWeight;
 pub use weights::planned_replicas;
 
@@ -52,7 +57,6 @@ pub struct ReplicaBalancer {
 pub struct ReplicaTicket {
     replica: usize,
     id: AffinityId,
-    generation: BreakerGeneration,
     /// The call's contribution to the backlog, until it has an outcome.
     prefill: Duration,
     /// The time to first byte at a healthy replica; `None` while no speed is known.
@@ -68,6 +72,8 @@ pub struct ReplicaTicket {
     limit: Option<u32>,
     /// The mean duration of the replica's calls then.
     usual_duration: Option<Duration>,
+    /// Set if the call counts against a share of the learned limit.
+    flow: Option<CallFlow>,
 }
 
 impl ReplicaTicket {
@@ -89,11 +95,6 @@ impl ReplicaTicket {
     /// Whether the balancer has been told how the call ended.
     pub const fn is_learned(&self) -> bool {
         self.is_learned
-    }
-
-    /// The circuit breaker generation in which the call started.
-    pub const fn generation(&self) -> BreakerGeneration {
-        self.generation
     }
 }
 
@@ -119,6 +120,10 @@ struct ReplicaState {
     capacity: CapacityEstimator,
     intake: CacheIntake,
     breaker: CircuitBreaker,
+    outcomes: health::RecentOutcomes,
+    shares: shares::FlowShares,
+    /// An estimate of all edges' calls that have ended, by which those in the server's queue have advanced.
+    ended: i64,
     calls: u32,
     /// The calls in the backlog.
     unanswered: u32,
@@ -164,12 +169,16 @@ impl ReplicaBalancer {
         let members = std::mem::take(&mut self.members);
         let estimate = std::mem::take(&mut self.estimate);
         *self = Self { members, estimate, balance, turn: self.turn, ..fresh };
-        self.members.iter_mut().for_each(|member| member.breaker.configure(options));
+        for member in &mut self.members {
+            member.breaker.latch_after = options.latch_after;
+            member.outcomes.window = OutcomeWindow::new(options.slow);
+        }
     }
 
     /// Adds a replica at the lowest free index and returns that index.
     pub fn push(&mut self, options: BreakerOptions, now: Mono) -> usize {
-        let breaker = CircuitBreaker::new(options, now);
+        let mut breaker = CircuitBreaker::default();
+        breaker.latch_after = options.latch_after;
         let backlog = Duration::ZERO;
         let new = ReplicaState {
             id: AffinityId(self.members.len() as u64),
@@ -177,6 +186,9 @@ impl ReplicaBalancer {
             capacity: CapacityEstimator::default(),
             intake: CacheIntake::default(),
             breaker,
+            outcomes: health::RecentOutcomes::new(options, now),
+            shares: shares::FlowShares::default(),
+            ended: 0,
             calls: 0,
             unanswered: 0,
             last_end: now,
@@ -250,13 +262,9 @@ impl ReplicaBalancer {
         }
     }
 
-    /// Assigns a probe to a replica if one is due. A busy replica in service is judged by its calls instead, unless it
-    /// is suspect.
+    /// Assigns a probe to a replica if one is due.
     pub fn probe(&mut self, replica: usize, input: Tokens, now: Mono) -> Option<ReplicaTicket> {
-        let member = self.members.get_mut(replica).filter(|member| {
-            !member.is_in_service(now) || member.calls(now) == 0 || member.breaker.is_suspect()
-        })?;
-        member.breaker.take_probe(now).then(|| self.assign(replica, input, &PrefixMatches::default(), now))?
+        self.members.get_mut(replica)?.take_probe(now).then(|| self.acquire_at(replica, input, now))?
     }
 
     /// The circuit breaker of a replica.
@@ -283,12 +291,13 @@ impl ReplicaBalancer {
             if member.total_backlog().is_zero() || load.1 < member.remote_load.1 {
                 member.head_started = now;
             }
+            member.ended += i64::from(member.remote_load.0.saturating_sub(load.0));
             member.remote_load = load;
         }
     }
 
-    /// Assigns a call to a replica that was ejected as slow, because no other can take it.
-    pub fn acquire_slow(&mut self, replica: usize, input: Tokens, now: Mono) -> Option<ReplicaTicket> {
+    /// Assigns a call to a given replica, whatever its state.
+    pub fn acquire_at(&mut self, replica: usize, input: Tokens, now: Mono) -> Option<ReplicaTicket> {
         self.assign(replica, input, &PrefixMatches::default(), now)
     }
 
@@ -296,7 +305,7 @@ impl ReplicaBalancer {
     pub fn record(&mut self, ticket: &mut ReplicaTicket, outcome: BreakerOutcome, now: Mono, random: u64) {
         let mut members = self.members.iter().enumerate();
         let has_alternative =
-            members.any(|(index, member)| index != ticket.replica && member.is_in_service(now));
+            members.any(|(index, member)| index != ticket.replica && member.is_in_service());
         let Some(member) = self.members.get_mut(ticket.replica) else { return };
         let prefill = member.leave_backlog(ticket);
         if let BreakerOutcome::Responded(after) = outcome
@@ -308,19 +317,29 @@ impl ReplicaBalancer {
                 member.observe_first_token(ticket, prefill, now);
             }
         }
-        member.breaker.record_with_alternative(ticket.generation, outcome, has_alternative, now, random);
+        if matches!(outcome, BreakerOutcome::Responded(_)) {
+            member.capacity.on_response(ticket.started);
+        }
+        if member.breaker.is_current(ticket.started) {
+            member.record_outcome(outcome, has_alternative, now, random);
+        }
     }
 
     /// Whether more than one replica is in service.
-    pub fn has_alternative(&self, now: Mono) -> bool {
-        self.members.iter().filter(|member| member.is_in_service(now)).nth(1).is_some()
+    pub fn has_alternative(&self) -> bool {
+        self.members.iter().filter(|member| member.is_in_service()).nth(1).is_some()
     }
 
     /// Releases the ticket of a finished call.
-    pub fn end(&mut self, mut ticket: ReplicaTicket) {
+    pub fn end(&mut self, mut ticket: ReplicaTicket, now: Mono) {
         if let Some(member) = self.members.get_mut(ticket.replica) {
             member.leave_backlog(&mut ticket);
             member.calls = member.calls.saturating_sub(1);
+            if let Some(flow) = &ticket.flow {
+                member.shares.end(flow);
+                member.ended += i64::from(1 + member.remote_load.0 / (member.calls + 1));
+                member.capacity.on_end(member.calls.saturating_add(member.remote_load.0), now);
+            }
             member.unobserved_total = member.unobserved_total.saturating_sub(ticket.unobserved_prefill);
         }
     }
@@ -328,11 +347,16 @@ impl ReplicaBalancer {
     /// Runs outlier detection and ejects at most one replica, which is not full. Slow replicas return if no other is in
     /// service. Call it a few times per second.
     pub fn tick(&mut self, now: Mono, random: u64) {
-        // The refusals and delays of a failing server say nothing about its capacity.
-        for member in self.members.iter_mut().filter(|member| !member.is_in_service(now)) {
-            member.capacity = CapacityEstimator::default();
+        for member in &mut self.members {
+            if member.is_in_service() {
+                member.capacity.tick(member.calls.saturating_add(member.remote_load.0), now);
+            } else {
+                // The refusals and delays of a failing server say nothing about its capacity.
+                member.capacity = CapacityEstimator::default();
+                member.outcomes.window.clear();
+            }
         }
-        if !self.members.iter().any(|member| member.is_in_service(now)) {
+        if !self.members.iter().any(|member| member.is_in_service()) {
             let slow = self.members.iter_mut().filter(|member| member.breaker.is_open_for_slowness());
             slow.for_each(|member| member.breaker.reset(now));
         }
@@ -348,7 +372,7 @@ impl ReplicaBalancer {
     /// Returns the load of the replicas that are in service. Standby replicas count only if no other is, so that they do
     /// not attract calls from other regions.
     pub fn occupancy(&self, now: Mono) -> Occupancy {
-        let in_service = || self.members.iter().filter(|member| member.is_in_service(now));
+        let in_service = || self.members.iter().filter(|member| member.is_in_service());
         let only_standby = in_service().all(|member| member.is_standby);
         let serving = || in_service().filter(|member| member.is_standby == only_standby);
         let mut waits: Vec<_> = serving().map(|member| self.wait(member, now)).collect();
@@ -381,7 +405,6 @@ impl ReplicaBalancer {
         let ticket = ReplicaTicket {
             replica,
             id: member.id,
-            generation: member.breaker.generation(),
             prefill,
             expected: is_predictable
                 .then(|| self.wait(member, now).saturating_add(healthy).max(MIN_EXPECTED_TTFB)),
@@ -391,6 +414,7 @@ impl ReplicaBalancer {
             is_learned: false,
             limit: member.capacity.limit(now),
             usual_duration: member.capacity.call_duration(),
+            flow: None,
             unobserved_ahead: member.unobserved(now),
             sample: CallSample {
                 input,
@@ -413,8 +437,8 @@ impl ReplicaBalancer {
 }
 
 impl ReplicaState {
-    fn is_in_service(&self, now: Mono) -> bool {
-        self.breaker.traffic_share(now) > 0.0
+    const fn is_in_service(&self) -> bool {
+        self.breaker.is_closed()
     }
 
     fn reported_load(&self, now: Mono) -> ServerLoad {

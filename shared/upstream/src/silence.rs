@@ -1,69 +1,56 @@
-//! An accrual failure detector for an upstream that accepts calls and answers none.
+//! Detects an upstream that accepts calls and answers none.
 //!
-//! Each call that was sent since the last answer is evidence: the negative logarithm of the chance that a healthy
-//! upstream leaves it unanswered for so long. Enough evidence makes the upstream suspect, and any answer clears it. A
-//! suspect upstream is avoided by new calls, except for an occasional trial.
+//! Long thinking looks the same, so a silence only asks for a probe of one token, and any answer ends it. A probe that
+//! stays unanswered opens the breaker. The silence that asks for a probe is twice the longest recent one, which keeps
+//! probes rare. Without a probe, three calls must be given up or wait far longer than a slow, healthy server would take.
 
-mod times;
-
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Code, Mono, TenantName};
+use base::{Code, Mono, TenantName, Tokens};
 
-use crate::AffinityId;
-use times::AnswerTimes;
-pub use times::CallWork;
+use crate::{CircuitBreaker, TripReason};
 
-/// The silence after which a call may be taken from an upstream, given further evidence.
+/// The least silence that is a verdict without an unanswered probe, or that takes calls from a replica.
 pub const VERDICT_SILENCE: Duration = Duration::from_secs(30);
-/// A shorter silence is never suspect.
-const MIN_SILENCE: Duration = Duration::from_secs(5);
-/// The evidence that makes an upstream suspect: a chance of 1 in 60,000. Chosen with `tests/it/silence.rs`.
-const THRESHOLD: f64 = 11.0;
-/// The limit on one call's evidence, so that three calls are needed.
-const MAX_CALL_EVIDENCE: f64 = 3.8;
-/// The limit on another tenant's evidence, whose own input may be the cause, so that two are needed.
-const MAX_TENANT_EVIDENCE: f64 = 6.0;
-/// A tenant's calls that start this close together are often alike, so they count as one while they are open.
-const BURST: Duration = Duration::from_millis(500);
-/// The unanswered calls that are kept, in all and of one tenant. The oldest are the best evidence.
-const MAX_CALLS: usize = 96;
-const MAX_TENANT_CALLS: usize = 32;
-/// The pause between trials is half of the silence so far, up to this.
-const MAX_TRIAL_PAUSE: Duration = Duration::from_secs(20);
-/// Calls that are diverted between two trials, unless [`IDLE_TRIAL_PAUSE`] passes first.
-const MIN_DIVERTED: u32 = 3;
-const IDLE_TRIAL_PAUSE: Duration = Duration::from_secs(300);
-/// The least time that a trial waits.
-const MIN_TRIAL_WAIT: Duration = Duration::from_secs(3);
+/// The bounds of the silence that asks for a probe.
+const MIN_PATIENCE: Duration = Duration::from_secs(3);
+const MAX_PATIENCE: Duration = Duration::from_secs(60);
+/// With each answer, so that the patience halves in ten.
+const PATIENCE_DECAY: f64 = 0.933;
+/// A second probe follows an unanswered one, which may be late by chance.
+const SECOND_PROBE: Duration = Duration::from_secs(2);
+/// A client that leaves sooner says nothing about the upstream.
+const MIN_ABANDONED: Duration = Duration::from_millis(900);
+/// A verdict is no longer reported once calls have not asked for its probe for this long.
+const REPORT_TTL: Duration = Duration::from_secs(600);
 
-/// Tracks the unanswered calls and the usual answer times of one upstream.
+/// The evidence on whether one upstream hangs, and the verdict.
 #[derive(Clone, Debug, Default)]
 pub struct SilenceDetector {
-    /// Of calls that respond once their input is read, and of the others.
-    early: AnswerTimes,
-    whole: AnswerTimes,
-    /// Calls that were sent since the last answer, oldest first.
-    unanswered: Vec<UnansweredCall>,
-    /// Counts the answers.
-    generation: u64,
-    last_sent: Mono,
-    /// Calls that were diverted since then.
-    diverted: u32,
-    trials: u32,
+    breaker: CircuitBreaker,
+    silence: Option<Silence>,
+    patience: Duration,
+    answers: u64,
 }
 
-/// The routing advice for a new call to an upstream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Suspicion {
-    /// Use it as usual.
-    None,
-    /// Use it only if nothing else serves the call.
-    Avoid,
-    /// It is suspect, and this call may test it.
-    Trial,
+/// The calls that were sent since the last answer, and have not failed.
+#[derive(Clone, Debug)]
+struct Silence {
+    since: Mono,
+    calls: u32,
+    /// Their tenant, if it is one. Its own input may be the cause.
+    tenant: Option<TenantName>,
+    /// The first times at which they are overdue, in order.
+    overdue: [Mono; 3],
+    next_probe: Mono,
+    is_probe_taken: bool,
+    /// The start of the first unanswered probe, and when that becomes a verdict.
+    probed: Option<(Mono, Mono)>,
 }
+
+/// The longest that a slow, healthy server would take until a call's first content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CallWork(Duration);
 
 /// How a call's wait for its first content ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,19 +65,21 @@ pub enum WaitOutcome {
 /// A call that waits for its first content. Return it with [`SilenceDetector::end`], whatever the outcome.
 #[derive(Debug)]
 pub struct SilenceTicket {
-    call: UnansweredCall,
-    generation: u64,
-    is_listed: bool,
-    trial_deadline: Option<Mono>,
+    began: Mono,
+    overdue: Mono,
+    answers: u64,
 }
 
-/// A call that counts as evidence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct UnansweredCall {
-    tenant: AffinityId,
-    work: CallWork,
-    began: Mono,
-    abandoned: Option<Mono>,
+impl CallWork {
+    /// A call that `responds_early` has content once its input is read; another only after all its output.
+    pub const fn new(responds_early: bool, input: Tokens, reasons: bool) -> Self {
+        let seconds = match (reasons, responds_early) {
+            (true, _) => 600,
+            (false, false) => 120,
+            (false, true) => 30,
+        };
+        Self(Duration::from_secs(seconds + input.0 / 5_000))
+    }
 }
 
 impl WaitOutcome {
@@ -104,145 +93,150 @@ impl WaitOutcome {
     }
 }
 
-impl SilenceTicket {
-    /// Of a trial: when it should move to another upstream, if this one is still suspect.
-    pub const fn trial_deadline(&self) -> Option<Mono> {
-        self.trial_deadline
-    }
-}
-
 impl SilenceDetector {
-    /// The advice for a new call of `tenant`.
-    pub fn suspicion(&self, tenant: &TenantName, now: Mono) -> Suspicion {
-        let Some(since) = self.suspect_since(Some(tenant), now) else { return Suspicion::None };
-        let pause = (now.since(since) / 2).clamp(MIN_SILENCE, MAX_TRIAL_PAUSE);
-        let pause = if self.diverted < MIN_DIVERTED { IDLE_TRIAL_PAUSE } else { pause };
-        if now < self.last_sent + pause { Suspicion::Avoid } else { Suspicion::Trial }
+    /// Whether a call of `tenant` should use the upstream only if nothing else serves it.
+    pub fn is_avoided_by(&mut self, tenant: &TenantName, now: Mono) -> bool {
+        self.judge(now);
+        let sole = self.silence.as_ref().and_then(|silence| silence.tenant.as_ref());
+        self.breaker.tripped() == Some(TripReason::Hung)
+            || (self.breaker.blocks_until(now).is_some() && sole.is_none_or(|sole| sole == tenant))
     }
 
-    /// The length of a suspect silence, for operators. It is no longer reported once calls have stopped testing it.
+    /// The length of a silence that is a verdict, for operators.
     pub fn silence(&self, now: Mono) -> Option<Duration> {
-        let since = self.suspect_since(None, now)?;
-        (now < self.last_sent + IDLE_TRIAL_PAUSE * 2).then(|| now.since(since))
+        let silence = self.silence.as_ref()?;
+        let (_reason, due) = self.verdict_due()?;
+        (due..self.breaker.next_probe().unwrap_or(due) + REPORT_TTL)
+            .contains(&now)
+            .then(|| now.since(silence.since))
     }
 
-    /// Whether any call has waited unusually long, which is enough reason for a probe.
-    pub fn has_overdue_call(&self, now: Mono) -> bool {
-        self.unanswered.iter().any(|call| now >= call.began + MIN_SILENCE && self.is_late(call, now))
+    /// The start of the first probe since the last answer.
+    pub fn probed(&self) -> Option<Mono> {
+        Some(self.silence.as_ref()?.probed?.0)
     }
 
-    /// Counts a call that avoided the upstream.
-    pub const fn record_diverted(&mut self) {
-        self.diverted = self.diverted.saturating_add(1);
-    }
-
-    /// Registers a call that is being sent.
+    /// Registers a call that is being sent. Without probes, it is the one test of a half-open breaker.
     pub fn begin(&mut self, tenant: &TenantName, work: CallWork, now: Mono) -> SilenceTicket {
-        let trial_deadline = self.suspect_since(Some(tenant), now).map(|since| {
-            self.trials = self.trials.saturating_add(1);
-            // Waits of 1, 2, 1, 4, 1, 2, 1, 8, … units are mostly short, and still find an upstream that has become slow.
-            let unit = self.times(work).longest(work).saturating_mul(2).max(MIN_TRIAL_WAIT);
-            (now + unit.saturating_mul(1 << self.trials.trailing_zeros())).max(since + VERDICT_SILENCE)
+        if self.breaker.tripped() == Some(TripReason::Silent) && self.breaker.blocks_until(now).is_none() {
+            self.breaker.open(TripReason::Silent, now, u64::MAX);
+        }
+        let next_probe = now + self.patience.max(MIN_PATIENCE);
+        let silence = self.silence.get_or_insert_with(|| Silence {
+            since: now,
+            calls: 0,
+            tenant: Some(tenant.clone()),
+            overdue: [Mono::FAR; 3],
+            next_probe,
+            is_probe_taken: false,
+            probed: None,
         });
-        (self.last_sent, self.diverted) = (now, 0);
-        self.times_mut(work).begin();
-        let call = UnansweredCall { tenant: tenant_id(tenant), work, began: now, abandoned: None };
-        let is_burst = self.calls_of(call.tenant).any(|other| now < other.began + BURST);
-        let is_listed = !is_burst && self.list(call);
-        SilenceTicket { call, generation: self.generation, is_listed, trial_deadline }
+        silence.calls = silence.calls.saturating_add(1);
+        silence.tenant.take_if(|sole| sole != tenant);
+        silence.replace_overdue(Mono::FAR, now + work.0);
+        SilenceTicket { began: now, overdue: now + work.0, answers: self.answers }
     }
 
     /// Records the end of a call's wait.
     pub fn end(&mut self, ticket: SilenceTicket, outcome: WaitOutcome, now: Mono) {
-        let SilenceTicket { call, generation, is_listed, .. } = ticket;
-        let is_overtaken = generation != self.generation;
-        self.times_mut(call.work).end(is_overtaken);
-        if is_listed && !is_overtaken {
-            self.unanswered.retain(|other| *other != call);
+        if outcome == WaitOutcome::Answered {
+            return self.record_answer(now);
         }
-        let abandoned = UnansweredCall { abandoned: Some(now), ..call };
-        match outcome {
-            WaitOutcome::Answered => {
-                self.record_answer();
-                self.learn(call, now);
+        let Some(silence) = self.silence.as_mut().filter(|_| ticket.answers == self.answers) else { return };
+        if outcome == WaitOutcome::Abandoned && now >= ticket.began + MIN_ABANDONED {
+            return silence.replace_overdue(ticket.overdue, now.min(ticket.overdue));
+        }
+        silence.replace_overdue(ticket.overdue, Mono::FAR);
+        silence.calls = silence.calls.saturating_sub(1);
+        if silence.calls == 0 {
+            self.silence = None;
+            self.breaker.close(now);
+        }
+    }
+
+    /// Records an answer to any call or probe.
+    pub fn record_answer(&mut self, now: Mono) {
+        // An outage must not become the usual silence.
+        let usual = self.silence.take().filter(|_| self.breaker.is_closed());
+        let usual = usual.map_or(Duration::ZERO, |silence| now.since(silence.since));
+        self.patience = self.patience.mul_f64(PATIENCE_DECAY).max(usual * 2).min(MAX_PATIENCE);
+        self.answers = self.answers.wrapping_add(1);
+        self.breaker.close(now);
+    }
+
+    /// Whether a probe is due within `lead`.
+    pub fn is_probe_due(&self, lead: Duration, now: Mono) -> bool {
+        match self.breaker.tripped() {
+            Some(TripReason::Hung) => self.breaker.blocks_until(now).is_none(),
+            Some(_) | None => self.silence.as_ref().is_some_and(|silence| silence.next_probe <= now + lead),
+        }
+    }
+
+    /// If so, returns when to send it, and schedules the next.
+    pub fn take_probe(&mut self, lead: Duration, now: Mono) -> Option<Mono> {
+        self.judge(now);
+        if !self.is_probe_due(lead, now) {
+            return None;
+        }
+        if self.breaker.tripped() == Some(TripReason::Hung) {
+            self.breaker.open(TripReason::Hung, now, u64::MAX);
+            return Some(now);
+        }
+        let silence = self.silence.as_mut()?;
+        let at = silence.next_probe.max(now);
+        silence.next_probe = at + if silence.is_probe_taken { MAX_PATIENCE } else { SECOND_PROBE };
+        silence.is_probe_taken = true;
+        Some(at)
+    }
+
+    /// Registers a probe that is late after `timeout`, unless the silence that asked for it at `asked` has ended.
+    pub fn begin_probe(&mut self, asked: Mono, timeout: Duration, now: Mono) -> bool {
+        let Some(silence) = self.silence.as_mut().filter(|silence| silence.since <= asked) else {
+            return false;
+        };
+        silence.probed.get_or_insert((now, now + timeout));
+        true
+    }
+
+    /// Records the end of a probe. One that fails, or cannot be sent, shows no hang.
+    pub fn end_probe(&mut self, outcome: WaitOutcome, now: Mono) {
+        match (outcome, &mut self.silence) {
+            (WaitOutcome::Answered, _) => self.record_answer(now),
+            (WaitOutcome::Failed, Some(silence)) => {
+                silence.probed = None;
+                silence.next_probe = now + now.since(silence.since).clamp(MIN_PATIENCE, MAX_PATIENCE);
+                if self.breaker.tripped() == Some(TripReason::Hung) {
+                    self.breaker.close(now);
+                }
             }
-            WaitOutcome::Abandoned if !self.is_late(&abandoned, now) => {}
-            // The upstream works, so its answers can take longer than clients wait.
-            WaitOutcome::Abandoned if is_overtaken => self.learn(call, now),
-            WaitOutcome::Abandoned => {
-                self.list(abandoned);
-            }
-            WaitOutcome::Failed => {}
+            (WaitOutcome::Failed, None) | (WaitOutcome::Abandoned, _) => {}
         }
     }
 
-    /// Records an answer whose time says nothing about those of clients' calls, such as a probe's.
-    pub fn record_answer(&mut self) {
-        // Only one is learned, so that an outage does not become the usual time.
-        if let Some((call, at)) = self.unanswered.iter().find_map(|call| Some((*call, call.abandoned?))) {
-            self.learn(call, at);
+    fn judge(&mut self, now: Mono) {
+        if let Some((reason, due)) = self.verdict_due()
+            && now >= due
+            && self.breaker.tripped() != Some(reason)
+        {
+            self.breaker.open(reason, now, u64::MAX);
         }
-        self.unanswered.clear();
-        self.generation = self.generation.wrapping_add(1);
-        self.trials = 0;
-        self.early.mark_overtaken();
-        self.whole.mark_overtaken();
     }
 
-    /// The start of the silence, if it is suspect. Without a `tenant`, every tenant's evidence counts in full.
-    fn suspect_since(&self, tenant: Option<&TenantName>, now: Mono) -> Option<Mono> {
-        let since = self.unanswered.first().map(|call| call.began).filter(|at| now >= *at + MIN_SILENCE)?;
-        let own = tenant.map(tenant_id);
-        let mut sums = BTreeMap::<_, f64>::new();
-        let mut total = 0.0;
-        let is_enough = self.unanswered.iter().any(|call| {
-            let sum = sums.entry(call.tenant).or_default();
-            let limit = if own.is_none_or(|own| call.tenant == own) { f64::MAX } else { MAX_TENANT_EVIDENCE };
-            let chance = self.times(call.work).chance(call.work, call.waited(now), call.abandoned.is_some());
-            let evidence = (-chance.ln()).min(MAX_CALL_EVIDENCE);
-            total += evidence.min((limit - *sum).max(0.0));
-            *sum += evidence;
-            total >= THRESHOLD
-        });
-        is_enough.then_some(since)
-    }
-
-    fn is_late(&self, call: &UnansweredCall, now: Mono) -> bool {
-        self.times(call.work).is_late(call.work, call.waited(now), call.abandoned.is_some())
-    }
-
-    /// Adds a call to the evidence. Returns whether there was room.
-    fn list(&mut self, call: UnansweredCall) -> bool {
-        let fits = self.unanswered.len() < MAX_CALLS && self.calls_of(call.tenant).count() < MAX_TENANT_CALLS;
-        if fits {
-            self.unanswered.insert(self.unanswered.partition_point(|other| other.began <= call.began), call);
-        }
-        fits
-    }
-
-    fn calls_of(&self, tenant: AffinityId) -> impl Iterator<Item = &UnansweredCall> {
-        self.unanswered.iter().filter(move |call| call.tenant == tenant)
-    }
-
-    fn learn(&mut self, call: UnansweredCall, now: Mono) {
-        self.times_mut(call.work).learn(call.work, call.waited(now));
-    }
-
-    const fn times(&self, work: CallWork) -> &AnswerTimes {
-        if work.responds_early { &self.early } else { &self.whole }
-    }
-
-    const fn times_mut(&mut self, work: CallWork) -> &mut AnswerTimes {
-        if work.responds_early { &mut self.early } else { &mut self.whole }
+    /// The verdict that the silence leads to, and its time.
+    fn verdict_due(&self) -> Option<(TripReason, Mono)> {
+        let Silence { since, overdue: [.., third], probed, .. } = *self.silence.as_ref()?;
+        Some(match probed {
+            Some((_first, verdict)) => (TripReason::Hung, verdict),
+            None => (TripReason::Silent, third.max(since + VERDICT_SILENCE.max(self.patience * 2))),
+        })
     }
 }
 
-impl UnansweredCall {
-    fn waited(&self, now: Mono) -> Duration {
-        self.abandoned.unwrap_or(now).since(self.began)
+impl Silence {
+    fn replace_overdue(&mut self, old: Mono, new: Mono) {
+        let [.., last] = self.overdue;
+        let (old, new) = if self.overdue.contains(&old) { (old, new) } else { (last, new.min(last)) };
+        self.overdue.iter_mut().filter(|time| **time == old).take(1).for_each(|time| *time = new);
+        self.overdue.sort_unstable();
     }
-}
-
-fn tenant_id(tenant: &TenantName) -> AffinityId {
-    AffinityId::of(&[tenant.as_str()])
 }

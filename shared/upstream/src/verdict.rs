@@ -94,7 +94,8 @@ pub fn classify_status(
 
 const fn meaning_of_status(status: u16) -> ErrorMeaning {
     match status {
-        401 | 402 | 407 => ErrorMeaning::KeyRejected,
+        401 | 407 => ErrorMeaning::KeyRejected,
+        402 => ErrorMeaning::QuotaExhausted,
         403 => ErrorMeaning::Forbidden,
         408 | 504 | 524 => ErrorMeaning::Timeout,
         413 => ErrorMeaning::BodyTooLarge,

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use base::Mono;
 
+use crate::TripReason;
+
 const BUCKETS: usize = 20;
 const BUCKET_NS: u64 = 500_000_000;
 
@@ -21,50 +23,6 @@ pub enum BreakerOutcome {
     TimedOut,
     /// The connection failed or broke.
     Unreachable,
-}
-
-/// The rule that opened a circuit breaker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TripReason {
-    /// Three consecutive failures.
-    Consecutive,
-    /// More than half of at least ten calls failed, within two seconds or within ten.
-    FailureShare,
-    /// Three server errors within a second, and failures in a fifth of that second's calls. A busy server has three
-    /// errors now and then.
-    Burst,
-    /// At least three timeouts that make up a fifth of the calls.
-    Timeouts,
-    /// The 99th percentile of time to first byte exceeds the limit.
-    Slow,
-    /// Time to first byte is more than three standard deviations above the peers' mean.
-    Outlier,
-    /// A single fatal failure, such as GPU memory exhaustion.
-    Broken,
-    /// Far more answers without output than at the peers.
-    Empty,
-    /// The server reports that its engine is in sleep mode.
-    Asleep,
-    /// The server does no work while its probes are unanswered.
-    Hung,
-}
-
-impl TripReason {
-    /// A description for operators.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Consecutive => "three failures in a row",
-            Self::FailureShare => "most calls failed",
-            Self::Burst => "three errors in a second",
-            Self::Timeouts => "timeouts",
-            Self::Slow => "time to first byte over `slow_ms`",
-            Self::Outlier => "far slower than its peers",
-            Self::Broken => "out of GPU memory, or another GPU failure",
-            Self::Empty => "empty answers",
-            Self::Asleep => "in sleep mode",
-            Self::Hung => "accepts requests and generates nothing",
-        }
-    }
 }
 
 /// Outcome counts over a period.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Code, ModelName, Name};
-use central_api::AttentionKind;
+use central_api::{AttentionKind, KeyRow};
+use upstream::TripReason;
 use wire::regions::{FailureSample, OutcomeSubject, SilentModel};
 
 use super::changes::is_changed_since;
@@ -16,6 +17,8 @@ use crate::live::MeshSnapshot;
 const MIN_SILENCE: Duration = Duration::from_secs(15);
 /// Failures in a row that show a model to be missing. A single request can also name a missing endpoint.
 const MIN_MISSES: u32 = 3;
+/// Empty answers in a row that are a problem. Fewer are legal, whatever their share.
+const MIN_EMPTY_ANSWERS: u32 = 5;
 /// Words with which providers reject the key of an account without credit.
 const CREDIT_WORDS: [&str; 5] = ["credit", "balance", "billing", "usage limit", "key limit"];
 const NO_FAILURES: &str = "No requests fail now: failover hides it, or none arrive.";
@@ -31,6 +34,7 @@ pub(super) fn find(mesh: &MeshSnapshot) -> Vec<Finding> {
             continue;
         };
         if episode.failed_percent().is_none()
+            || (is_empty_answer(sample) && episode.failures_in_a_row < MIN_EMPTY_ANSWERS)
             || is_changed_since(mesh, provider, Some(model), episode.failed_at)
         {
             continue;
@@ -60,10 +64,19 @@ pub(super) fn find(mesh: &MeshSnapshot) -> Vec<Finding> {
     for (provider, faults) in faults {
         let models: Vec<_> = faults.iter().map(|(model, _sample)| *model).collect();
         findings.extend(faults.first().map(|(_model, sample)| {
-            outage(provider, &models, sample.code).evidence(describe(sample)).with_failures(&failing, &models)
+            let mut finding = outage(provider, &models, sample.code).evidence(describe(sample));
+            if is_empty_answer(sample) {
+                finding.item.effect =
+                    "Requests that have no other target get answers without content.".to_owned();
+            }
+            finding.with_failures(&failing, &models)
         }));
     }
     findings
+}
+
+fn is_empty_answer(sample: &FailureSample) -> bool {
+    sample.upstream.as_ref().is_some_and(|upstream| upstream.message == TripReason::Empty.as_str())
 }
 
 fn is_configured(mesh: &MeshSnapshot, model: &ModelName) -> bool {
@@ -135,6 +148,9 @@ fn keys(mesh: &MeshSnapshot, failing: &[FailingName<'_>]) -> Vec<Finding> {
         let subject = OutcomeSubject::Key { provider: row.provider.clone(), key: row.key.clone() };
         if row.suspended_ms.is_some() && mesh.reports.outcomes.last_answer(&subject).is_none() {
             rejected.insert((&row.provider, &row.key), None);
+        } else if row.suspended_ms.is_some_and(|ms| ms > 0) && serves_elsewhere(mesh, &row.provider, &row.key)
+        {
+            findings.push(refused_machine(row));
         }
         let denied = row.models.iter().filter(|one| one.suspended_ms.is_some_and(|ms| ms > 0));
         for model in denied.map(|one| &one.model).filter(|model| is_configured(mesh, model)) {
@@ -152,6 +168,7 @@ fn keys(mesh: &MeshSnapshot, failing: &[FailingName<'_>]) -> Vec<Finding> {
     for (subject, episode) in mesh.reports.outcomes.episodes() {
         if let OutcomeSubject::Key { provider, key } = subject
             && episode.answers_in_a_row == 0
+            && !serves_elsewhere(mesh, provider, key)
             && (!is_changed_since(mesh, provider, None, episode.failed_at)
                 || suspended()
                     .any(|row| row.provider == *provider && row.key == *key && row.suspended_ms.is_some()))
@@ -167,6 +184,31 @@ fn keys(mesh: &MeshSnapshot, failing: &[FailingName<'_>]) -> Vec<Finding> {
         findings.push(finding.explains(models.into_iter().cloned().map(Component::Model)));
     }
     findings
+}
+
+/// Whether only some members have suspended a key, and it has answered since it last failed.
+fn serves_elsewhere(mesh: &MeshSnapshot, provider: &Name, key: &Name) -> bool {
+    let subject = OutcomeSubject::Key { provider: provider.clone(), key: key.clone() };
+    let outcomes = &mesh.reports.outcomes;
+    let failed_at = outcomes
+        .episodes()
+        .find(|(known, _episode)| **known == subject)
+        .map(|(_, episode)| episode.failed_at);
+    let is_partial = mesh.checks.members.as_ref().is_some_and(|check| {
+        let rows = check.suspended_keys.iter().filter(|row| (&row.provider, &row.key) == (provider, key));
+        (1..check.reachable.len()).contains(&rows.filter(|row| row.suspended_ms.is_some()).count())
+    });
+    is_partial && outcomes.last_answer(&subject).is_some_and(|at| failed_at.is_none_or(|failed| at >= failed))
+}
+
+fn refused_machine(KeyRow { provider, node, .. }: &KeyRow) -> Finding {
+    let cause = format!(
+        "Provider {provider} refuses the requests of {node}, and accepts the same key from other machines."
+    );
+    let fix = "Allow that machine's address or country at the provider, or give the provider a `proxy`.";
+    Finding::new(AttentionKind::KeySuspended, provider, cause, "Other machines relay its requests.", fix)
+        .instance(node)
+        .depends_on([Component::Provider(provider.clone())])
 }
 
 fn rejected_key(provider: &Name, key: &Name, sample: Option<&FailureSample>) -> Finding {

@@ -418,7 +418,7 @@ impl BatchRunner<'_> {
                 self.progress.deferred.insert(at);
                 return Ok(());
             }
-            Err(rejection) if rejection.allows_retry() && self.is_transient(at, rejection.code()) => {
+            Err(rejection) if rejection.allows_retry() && self.is_transient(at, &rejection) => {
                 self.defer(at, started, &rejection);
                 return Ok(());
             }
@@ -449,7 +449,8 @@ impl BatchRunner<'_> {
         self.append(status == 200, line).await
     }
 
-    fn is_transient(&mut self, at: u64, code: Code) -> bool {
+    fn is_transient(&mut self, at: u64, rejection: &Rejection) -> bool {
+        let code = rejection.code();
         if matches!(
             code,
             Code::UpstreamUnreachable | Code::MeshUnreachable | Code::ModelGpuOom | Code::Overloaded
@@ -457,7 +458,9 @@ impl BatchRunner<'_> {
             return *self.unreachable_tries.entry(at).and_modify(|times| *times += 1).or_insert(1)
                 < MAX_UNREACHABLE_TRIES;
         }
+        // A key that rests may return, as when its account gets credit again.
         matches!(code.status(), 402 | 429 | 503)
+            || (code == Code::UpstreamAuth && rejection.retry_delay().is_some())
     }
 
     /// Pauses as long as an upstream asks. Backs off only if no other call of the batch is open, since those may have caused

@@ -1,4 +1,4 @@
-//! Admits a shadow copy. It takes nothing from the node's limiter, and is dropped where a client's call would queue or
+//! Admits a shadow copy or a probe. It takes nothing from the node's limiter, and is dropped where a client's call would queue or
 //! be downgraded.
 
 use edge_front::limits::{LimitPermits, RateLimitStatus};
@@ -18,11 +18,11 @@ pub enum ShadowRefusal {
 }
 
 impl Admission {
-    /// Takes a slot in the shadow model's limiter, and holds the copy's worst case under every budget that pays for it.
+    /// Takes a slot in the model's limiter, and holds the call's worst case under every budget that pays for it.
     ///
     /// # Errors
     /// The [`ShadowRefusal`]; everything acquired so far is released.
-    pub async fn admit_shadow(
+    pub async fn admit_internal(
         &self,
         request: &CallRequest,
         call: &ParsedCall,

@@ -1,11 +1,10 @@
-//! Hedging and failover of an attempt before its first byte. Four futures race, and the losers are cancelled
+//! Hedging and failover of an attempt before its first byte. Three futures race, and the losers are cancelled
 //! by being dropped:
 //!
 //! - The original attempt.
 //! - Failover: if its node goes silent and the call has another working path, the attempt fails: at once if it was
 //!   sent into the silence, and otherwise after [`MAX_SILENCE`], because the upstream may be working on it. Without
 //!   another path, only an attempt that was sent into the silence fails, after [`LAST_PATH_SILENCE`].
-//! - The deadline of a trial, if the call has a target that answers.
 //! - A second copy in another region. It is sent after the router's hedge delay if the hedge budget allows. Otherwise
 //!   it is sent once the attempt is overdue, if another region is predicted to be faster and the retry budget allows.
 //!
@@ -43,7 +42,6 @@ impl Dispatcher {
         &self,
         (planned, in_flight): (&mut PlannedAttempt, &mut Option<InFlightGuard>),
         (head, body): (CallHead, Payload),
-        trial_deadline: Option<Mono>,
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> CallResult {
@@ -52,17 +50,10 @@ impl Dispatcher {
         });
         let copy = copy
             .map(|_parts| Box::new((CallHead { attempt: head.attempt + 1, ..head.clone() }, body.clone())));
-        let can_move = |_: &Mono| {
-            head.purpose == CallPurpose::Request
-                && body.parts().is_some()
-                && route.has_answering_target(&self.view.load(), &self.regions)
-        };
-        let trial = trial_deadline.filter(can_move).map(|deadline| (head.tenant.clone(), deadline));
         let (second, second_in_flight, reply) = tokio::select! {
             biased;
             exchange = self.send(&planned.attempt.path, (head, body), Some(state)) => return exchange,
             failed = self.wait_for_broken_path(&planned.attempt.path, route) => return Err(failed),
-            Some(failed) = self.wait_for_failed_trial(&planned.attempt, trial) => return Err(failed),
             Some(won) = async { Box::pin(self.send_hedge(planned, *copy?)).await } => won,
         };
         self.regions.metrics.record_move("won");

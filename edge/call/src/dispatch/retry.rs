@@ -10,7 +10,6 @@ use edge_route::convert::ParsedCall;
 use edge_route::convert::repair::HistoryRepairs;
 use edge_route::routing::CallRoute;
 use egress::CallError;
-use upstream::Suspicion;
 
 use super::accounts::{self, IssuerSearch};
 use super::failure::{ReportedFailure, exclude_culprit};
@@ -134,13 +133,15 @@ impl Dispatcher {
             full.get_or_insert_with(|| failed.clone());
         }
         let next = self.next_after_failure(route);
-        // The queue of a target that works is better than a target that seems to hang, unless that is due for a trial.
+        // The queue of a target that works is better than a target that hangs.
         let tenant = route.steering_context().tenant.as_ref();
-        let suspicion = |planned: &PlannedAttempt| {
-            tenant.map_or(Suspicion::None, |tenant| self.suspicion(&planned.attempt, tenant))
+        let hangs = |PlannedAttempt { attempt, .. }: &PlannedAttempt| {
+            tenant.is_some_and(|tenant| {
+                self.regions.silences.is_avoided(&attempt.candidate, &attempt.path, tenant)
+            })
         };
-        let can_queue = full.as_ref().is_some_and(|full| suspicion(full) == Suspicion::None);
-        match next.filter(|next| !can_queue || suspicion(next) != Suspicion::Avoid) {
+        let can_queue = full.as_ref().is_some_and(|full| !hangs(full));
+        match next.filter(|next| !can_queue || !hangs(next)) {
             Some(other) => Some((other, Duration::ZERO)),
             None => self.retry_same_target(failed, again, full.take(), tries).await,
         }

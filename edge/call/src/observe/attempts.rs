@@ -11,6 +11,8 @@ use wire::call::{AttemptNote, Hop};
 /// The attempts of a call so far.
 #[derive(Debug)]
 pub struct AttemptHistory {
+    /// Whether the last attempt's complete answer had no output.
+    pub(crate) is_answer_empty: bool,
     /// The last attempt and its cost bound.
     pub last: Option<(TargetAttempt, CostBound)>,
     pub count: u16,
@@ -55,6 +57,7 @@ impl Default for AttemptHistory {
             overhead: Vec::new(),
             notes: Vec::new(),
             last_times: None,
+            is_answer_empty: false,
             earlier: Vec::new(),
         }
     }

@@ -27,7 +27,7 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>, refusal
                 .record_with_row(FailureClass::Anonymous, || (record(), recent::row(node, summary, 1)));
         }
         CallEnd::Rejected(_) | CallEnd::Replayed => FailureClass::Refused,
-        CallEnd::Settled(_) if summary.is_instalment() || arrival.shadow_of().is_some() => return,
+        CallEnd::Settled(_) if summary.is_instalment() || arrival.is_internal() => return,
         CallEnd::Settled(settled) if settled.is_faultless() => return,
         CallEnd::Settled(_) => FailureClass::Admitted,
     };

@@ -198,7 +198,7 @@ impl CallMetrics {
             }
             CallEnd::Settled(SettledCall { receipt, .. }) => {
                 self.charged_at_provider(receipt);
-                if summary.arrival.shadow_of().is_none() {
+                if !summary.arrival.is_internal() {
                     self.record_at_model(summary);
                     tenant()
                         .iter()

@@ -2,16 +2,17 @@
 
 use base::{Blame, Code};
 use edge_core::plan::TargetAttempt;
+use upstream::TripReason;
 use wire::regions::{FailureSample, OutcomeSubject, UpstreamFailure};
 
 use crate::observe::CallReporter;
 use crate::observe::attempts::target_node;
 use crate::observe::summary::{CallEnd, CallSummary};
 
-/// Counts a request, unless it is a replay or a shadow copy.
+/// Counts a request, unless it is a replay, a shadow copy or a probe.
 pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
     let Some(requested) = &summary.details.requested_model else { return };
-    if matches!(summary.end, CallEnd::Replayed) || summary.arrival.shadow_of().is_some() {
+    if matches!(summary.end, CallEnd::Replayed) || summary.arrival.is_internal() {
         return;
     }
     // A batch looks for the upstream's limit, and repeats the lines that find it.
@@ -49,7 +50,9 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
                 && failure.as_ref().map_or_else(|| times.code.is_none(), |sample| is_of_upstream(sample.code))
             {
                 let model = target.candidate.served_name().clone();
-                count(OutcomeSubject::Hosted { provider, model }, failure.clone());
+                let empty =
+                    (settled.attempts.is_answer_empty && times.code.is_none()).then(|| empty_answer(summary));
+                count(OutcomeSubject::Hosted { provider, model }, failure.clone().or(empty));
             }
             if failure.as_ref().zip(last.as_ref()).is_none_or(|(new, old)| new.supersedes(old)) {
                 last = failure;
@@ -74,14 +77,26 @@ fn sample(summary: &CallSummary<'_>, code: Code) -> FailureSample {
 }
 
 #[cold]
+fn empty_answer(summary: &CallSummary<'_>) -> FailureSample {
+    let upstream = UpstreamFailure {
+        status: Some(200),
+        message: TripReason::Empty.as_str().to_owned(),
+        is_of_key: false,
+    };
+    FailureSample { upstream: Some(upstream), ..sample(summary, Code::UpstreamInvalid) }
+}
+
+#[cold]
 fn hop_failure(summary: &CallSummary<'_>, target: &TargetAttempt, index: usize, code: Code) -> FailureSample {
     let upstream = summary.settled().and_then(|settled| {
         let hop = settled.attempts.hops.get(index)?;
         let note = settled.attempts.notes.iter().find(|(at, _note)| *at == index).map(|(_at, note)| note);
-        let is_of_key = code == Code::UpstreamAuth || note.is_some_and(|note| note.is_account_limit);
+        let lacks_credit = note.is_some_and(|note| note.is_account_limit);
+        let is_of_key = code == Code::UpstreamAuth || lacks_credit;
+        let said = note.map(|note| note.message.replace(char::is_control, " ")).unwrap_or_default();
         (note.is_some() || hop.upstream != *target_node(&target.path, &hop.node)).then(|| UpstreamFailure {
             status: note.and_then(|note| note.status),
-            message: note.map(|note| note.message.replace(char::is_control, " ")).unwrap_or_default(),
+            message: if lacks_credit { format!("{}: {said}", TripReason::NoCredit.as_str()) } else { said },
             is_of_key: is_of_key && hop.key.is_some(),
         })
     });

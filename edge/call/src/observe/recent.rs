@@ -68,7 +68,7 @@ fn class_and_weight(reporter: &CallReporter, summary: &CallSummary<'_>) -> Optio
         CallEnd::Settled(call) if !call.is_faultless() || reporter.sampling.is_slow(summary.duration()) => {
             sample(RecentClass::Trouble, ended)
         }
-        CallEnd::Settled(_) if arrival.shadow_of().is_some() => sample(RecentClass::Success, ended),
+        CallEnd::Settled(_) if arrival.is_internal() => sample(RecentClass::Success, ended),
         CallEnd::Settled(_) | CallEnd::Replayed => Some((RecentClass::Success, details.recent_weight?)),
     }
 }

@@ -1,4 +1,4 @@
-//! Tells routing whether a model's complete answer was empty.
+//! Tells routing and the list of problems whether a model's complete answer was empty.
 
 use base::Tokens;
 use dialect::progress::{event_has_output, response_has_output};
@@ -13,9 +13,10 @@ const MAX_EMPTY_TOKENS: Tokens = Tokens(3);
 const MAX_EMPTY_BYTES: usize = 16 * 1024;
 
 impl CallState {
-    /// Has the answer judged, because the call can choose among models.
-    pub(crate) fn watch_output(&mut self) {
+    /// Has the answer judged, also for routing if the call `has_choice` among models.
+    pub(crate) fn watch_output(&mut self, has_choice: bool) {
         if let Some(open) = &mut self.0 {
+            open.current.has_choice = has_choice;
             open.current.is_empty = open.arrival.operation.is_capped().then_some(true);
         }
     }
@@ -33,17 +34,22 @@ impl OpenCall {
         }
     }
 
-    pub(super) fn report_output(&self, tail: &CallTail) {
+    pub(super) fn report_output(&mut self, tail: &CallTail) {
         if let Some(is_empty) = self.current.is_empty.filter(|_| tail.outcome == Outcome::Complete)
             && let Some((attempt, bound)) = &self.attempts.last
             && bound.capped_output().is_none_or(|cap| cap > MAX_EMPTY_TOKENS)
         {
             let is_empty = is_empty && !counts_output(tail) && self.response.bytes <= MAX_EMPTY_BYTES as u64;
-            self.services.router.standings.record_answer(
-                &attempt.candidate,
-                &self.caller.principal().tenant,
-                is_empty,
-            );
+            self.attempts.is_answer_empty = is_empty;
+            if self.current.has_choice {
+                let tenant = &self.caller.principal().tenant;
+                self.services.router.standings.record_answer(
+                    &attempt.candidate,
+                    tenant,
+                    self.arrival.started,
+                    is_empty,
+                );
+            }
         }
     }
 }

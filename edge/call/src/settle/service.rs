@@ -31,7 +31,7 @@ use crate::observe::summary::{CallTimes, SentResponse};
 pub struct Settlement {
     pub node: Arc<NodeContext>,
     pub(super) router: Arc<Router>,
-    pub(super) admission: Arc<Admission>,
+    pub(crate) admission: Arc<Admission>,
     pub(super) reporter: Arc<CallReporter>,
     pub(super) budgets: Budgets,
     pub(super) model_names: ModelNameLimiter,
@@ -118,8 +118,7 @@ impl Settlement {
     ) -> (CallState, AdmissionHeaders) {
         hooks.iter().for_each(|hook| hook.on_admitted());
         let headers = AdmissionHeaders::new(&permit, arrival.target.form.api, self.node.host.wall());
-        // No client waits for a shadow copy.
-        let waited_for_credit = permit.waited() && arrival.shadow_of().is_none();
+        let waited_for_credit = permit.waited() && !arrival.is_internal();
         let open = Box::new(OpenCall {
             services: Arc::clone(self),
             hooks,
@@ -145,6 +144,7 @@ impl Settlement {
                 progress: CallProgress::not_started(),
                 timed_out: None,
                 is_empty: None,
+                has_choice: false,
             },
             response: SentResponse::default(),
             billing: BillingState {

@@ -1,22 +1,24 @@
 //! Keeps a [`SilenceDetector`] for each model at each region and provider, whatever path leads there.
-//!
-//! Calls that have only one such target are tracked apart, for the report to central, and only at providers.
+
+use std::time::Duration;
 
 use base::{GenerationCache, ModelName, Mono, Name, TenantName};
 use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath};
 use runtime::{Host, Lock};
-use upstream::{AffinityId, CallWork, SilenceDetector, SilenceTicket, Suspicion, WaitOutcome};
+use upstream::{AffinityId, CallWork, SilenceDetector, SilenceTicket, WaitOutcome};
 use wire::regions::SilentModel;
 
 /// Maximum targets tracked.
 const MAX_TARGETS: usize = 16 * 1024;
+/// Calls ask for probes. One that comes this long before a probe is due schedules it, since the next may come much later.
+const PROBE_LEAD: Duration = Duration::from_secs(2);
+/// The least time that a probe gets, which covers a healthy provider's late first tokens.
+const MIN_PROBE_WAIT: Duration = Duration::from_secs(5);
 
 /// This edge's evidence on which targets hang.
 #[derive(Debug)]
 pub struct TargetSilences {
     host: Host,
-    /// Whether the calls have other targets.
-    has_failover: bool,
     targets: Lock<GenerationCache<AffinityId, TargetState>>,
 }
 
@@ -26,6 +28,8 @@ struct TargetState {
     detector: SilenceDetector,
     /// The provider and the name of a hosted model.
     hosted: Option<(Name, ModelName)>,
+    /// When the last call was sent that had no other target.
+    last_without_failover: Option<Mono>,
     /// Whether the current silence has been logged.
     is_logged: bool,
 }
@@ -36,54 +40,35 @@ pub struct AttemptWait<'a> {
     silences: &'a TargetSilences,
     target: AffinityId,
     ticket: Option<SilenceTicket>,
+    joins_silence: bool,
 }
 
 impl TargetSilences {
-    pub(super) fn new(host: &Host, has_failover: bool) -> Self {
-        Self {
-            host: host.clone(),
-            has_failover,
-            targets: Lock::new(GenerationCache::with_capacity(MAX_TARGETS)),
-        }
+    pub(super) fn new(host: &Host) -> Self {
+        Self { host: host.clone(), targets: Lock::new(GenerationCache::with_capacity(MAX_TARGETS)) }
     }
 
     /// The hosted models that have stopped answering.
     pub(super) fn silent_models(&self, now: Mono) -> Vec<SilentModel> {
         let describe = |state: &TargetState| {
-            let silent_s = state.detector.silence(now)?.as_secs();
+            let silence = state.detector.silence(now)?;
             let (provider, model) = state.hosted.clone()?;
-            Some(SilentModel { provider, model, silent_s, has_failover: self.has_failover })
+            let has_failover = state.last_without_failover.is_none_or(|sent| now.since(sent) > silence);
+            Some(SilentModel { provider, model, silent_s: silence.as_secs(), has_failover })
         };
         self.targets.lock().values().filter_map(describe).collect()
     }
 
-    /// The advice for a call of `tenant` to `candidate` by `path`.
-    pub fn suspicion(
-        &self,
-        candidate: &ModelCandidate,
-        path: &UpstreamPath,
-        tenant: &TenantName,
-    ) -> Suspicion {
-        let target = target_id(candidate, path);
-        let now = self.host.now();
-        self.targets
-            .lock()
-            .peek(&target)
-            .map_or(Suspicion::None, |state| state.detector.suspicion(tenant, now))
-    }
-
-    /// Counts a call that avoided the target of each of these `attempts`.
-    pub fn record_diverted(&self, mut attempts: Vec<TargetAttempt>) {
-        attempts.sort_by_key(|attempt| target_id(&attempt.candidate, &attempt.path));
-        attempts.dedup_by_key(|attempt| target_id(&attempt.candidate, &attempt.path));
-        for TargetAttempt { candidate, path } in attempts {
-            let mut targets = self.targets.lock();
-            let Some(state) = targets.get_mut(&target_id(&candidate, &path)) else { continue };
-            state.detector.record_diverted();
-            if !std::mem::replace(&mut state.is_logged, true) {
-                tracing::warn!(model = %candidate.served_name(), at = place(&path), "a model has stopped answering; new requests try it last");
+    /// Whether a call of `tenant` should take `path` to `candidate` only if nothing else serves it.
+    pub fn is_avoided(&self, candidate: &ModelCandidate, path: &UpstreamPath, tenant: &TenantName) -> bool {
+        let is_avoided = self.update(target_id(candidate, path), |state, now| {
+            let is_avoided = state.detector.is_avoided_by(tenant, now);
+            if is_avoided && !std::mem::replace(&mut state.is_logged, true) {
+                tracing::warn!(model = %candidate.served_name(), at = place(path), "a model has stopped answering; new requests try it last");
             }
-        }
+            is_avoided
+        });
+        is_avoided == Some(true)
     }
 
     /// Registers an attempt that is being sent. One that may queue has no `work`: only its answer counts, not its wait.
@@ -92,6 +77,7 @@ impl TargetSilences {
         attempt: &TargetAttempt,
         tenant: &TenantName,
         work: Option<CallWork>,
+        has_failover: bool,
     ) -> AttemptWait<'_> {
         let target = target_id(&attempt.candidate, &attempt.path);
         let now = self.host.now();
@@ -102,45 +88,75 @@ impl TargetSilences {
             let hosted = provider.map(|name| (name.clone(), attempt.candidate.served_name().clone()));
             targets.insert(target, TargetState { hosted, ..TargetState::default() });
         }
-        let ticket =
-            targets.get_mut(&target).zip(work).map(|(state, work)| state.detector.begin(tenant, work, now));
-        AttemptWait { silences: self, target, ticket }
+        let mut wait = AttemptWait { silences: self, target, ticket: None, joins_silence: false };
+        if let Some(state) = targets.get_mut(&target) {
+            state.last_without_failover = state.last_without_failover.max((!has_failover).then_some(now));
+            wait.joins_silence = state.detector.is_probe_due(PROBE_LEAD, now);
+            wait.ticket = work.map(|work| state.detector.begin(tenant, work, now));
+        }
+        wait
+    }
+
+    /// See [`SilenceDetector::take_probe`].
+    pub fn take_probe(&self, candidate: &ModelCandidate, path: &UpstreamPath) -> Option<Mono> {
+        self.update(target_id(candidate, path), |state, now| state.detector.take_probe(PROBE_LEAD, now))?
+    }
+
+    /// Registers a probe, unless the silence that asked for it at `asked` has ended.
+    pub fn begin_probe(&self, candidate: &ModelCandidate, path: &UpstreamPath, asked: Mono) -> bool {
+        let wait = MIN_PROBE_WAIT.max(Duration::from_millis(candidate.model.serving.slow_ms.into()));
+        self.update(target_id(candidate, path), |state, now| state.detector.begin_probe(asked, wait, now))
+            == Some(true)
+    }
+
+    pub fn end_probe(&self, candidate: &ModelCandidate, path: &UpstreamPath, outcome: WaitOutcome) {
+        self.update(target_id(candidate, path), |state, now| {
+            state.detector.end_probe(outcome, now);
+            state.log_answer(candidate, path, outcome);
+        });
+    }
+
+    fn update<T>(&self, target: AffinityId, update: impl FnOnce(&mut TargetState, Mono) -> T) -> Option<T> {
+        let now = self.host.now();
+        self.targets.lock().get_mut(&target).map(|state| update(state, now))
+    }
+}
+
+impl TargetState {
+    fn log_answer(&mut self, candidate: &ModelCandidate, path: &UpstreamPath, outcome: WaitOutcome) {
+        if outcome == WaitOutcome::Answered && std::mem::take(&mut self.is_logged) {
+            tracing::info!(model = %candidate.served_name(), at = place(path), "a model answers again");
+        }
     }
 }
 
 impl AttemptWait<'_> {
-    /// See [`SilenceTicket::trial_deadline`].
-    pub fn trial_deadline(&self) -> Option<Mono> {
-        self.ticket.as_ref()?.trial_deadline().filter(|_| self.silences.has_failover)
+    /// Whether earlier calls have been unanswered for so long that a probe is due.
+    pub const fn joins_silence(&self) -> bool {
+        self.joins_silence
     }
 
     /// Records the `outcome` of `attempt`. If that is a hedge at another target, the original counts as abandoned.
     pub fn end(mut self, TargetAttempt { candidate, path }: &TargetAttempt, outcome: WaitOutcome) {
-        if target_id(candidate, path) == self.target && self.record(outcome) {
-            tracing::info!(model = %candidate.served_name(), at = place(path), "a model answers again");
+        if target_id(candidate, path) == self.target {
+            self.silences.update(self.target, |state, now| {
+                match self.ticket.take() {
+                    Some(ticket) => state.detector.end(ticket, outcome, now),
+                    None if outcome == WaitOutcome::Answered => state.detector.record_answer(now),
+                    None => {}
+                }
+                state.log_answer(candidate, path, outcome);
+            });
         }
-    }
-
-    /// Returns whether a logged silence has ended.
-    fn record(&mut self, outcome: WaitOutcome) -> bool {
-        let ticket = self.ticket.take();
-        if ticket.is_none() && outcome != WaitOutcome::Answered {
-            return false;
-        }
-        let now = self.silences.host.now();
-        self.silences.targets.lock().get_mut(&self.target).is_some_and(|state| {
-            match ticket {
-                Some(ticket) => state.detector.end(ticket, outcome, now),
-                None => state.detector.record_answer(),
-            }
-            outcome == WaitOutcome::Answered && std::mem::take(&mut state.is_logged)
-        })
     }
 }
 
 impl Drop for AttemptWait<'_> {
     fn drop(&mut self) {
-        self.record(WaitOutcome::Abandoned);
+        if let Some(ticket) = self.ticket.take() {
+            self.silences
+                .update(self.target, |state, now| state.detector.end(ticket, WaitOutcome::Abandoned, now));
+        }
     }
 }
 

@@ -401,10 +401,11 @@ impl RegionTicker {
     fn probe_sites(&self, now: Mono) {
         let routers = self.regions.routers.load();
         let random = self.regions.rng.next_u64();
+        let home = routers.notice.ids.region(&self.edge.region);
         for pool in routers.pools.values() {
             let mut router = pool.router.lock();
             self.silent.iter().for_each(|site| router.mark_unreachable(site, now, random));
-            for site in router.tick(&routers.schedule, now, random).probe.iter() {
+            for site in router.tick(&routers.schedule, home, now, random).probe.iter() {
                 let responds = !self.silent.contains(site) && router.is_accepting(site);
                 router.record_probe(
                     site,
@@ -422,8 +423,7 @@ impl RegionTicker {
     }
 
     fn target_report(&self, own: &BTreeMap<ModelName, PoolLoad>, now: Mono) -> TargetReport {
-        let silences = [&self.regions.sole_silences, &self.regions.silences];
-        let silent = silences.into_iter().flat_map(|silences| silences.silent_models(now));
+        let silent = self.regions.silences.silent_models(now).into_iter();
         let queues = own.iter().filter(|(_model, load)| load.queued > 0);
         let outcomes = self.regions.outcomes.lock().take_report();
         TargetReport {

@@ -30,6 +30,8 @@ pub enum CallOrigin {
     Guardrail(Box<Caller>),
     /// Shadow traffic that copies this request.
     Shadow(RequestId),
+    /// A probe of a target that is silent or slow.
+    Probe,
     /// `portolan routes test`. The call must change no counter, assignment or metric.
     DryRun(Arc<DryRun>),
     /// The request of a background response, repeated after its edge has stopped. No model may get it again.
@@ -89,7 +91,12 @@ impl CallOrigin {
             Self::Verification(tap) => Some(&tap.caller),
             Self::Guardrail(caller) => Some(caller),
             Self::Resumption(resumption) => resumption.caller.as_deref(),
-            Self::Client | Self::Endpoint | Self::Batch(_) | Self::Shadow(_) | Self::DryRun(_) => None,
+            Self::Client
+            | Self::Endpoint
+            | Self::Batch(_)
+            | Self::Shadow(_)
+            | Self::Probe
+            | Self::DryRun(_) => None,
         }
     }
 

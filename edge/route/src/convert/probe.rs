@@ -4,8 +4,9 @@ mod generated;
 
 use std::time::Duration;
 
-use base::WallMs;
+use base::{ModelName, WallMs};
 use edge_core::bound::CostBound;
+use edge_core::plan::ModelCandidate;
 use edge_front::ingress::{CallKind, CallTarget};
 use egress::{BasicCheck, HealthProbe};
 use futures_util::FutureExt as _;
@@ -37,7 +38,7 @@ pub fn basic_check(model: &Model) -> Option<BasicCheck> {
 pub fn probe(model: &Model) -> Option<HealthProbe> {
     model.operations.iter().filter(|_| model.serving.probe && !model.name.is_pattern()).find_map(
         |&operation| {
-            let written = serialize(&text_call(model, operation)?, model)
+            let written = serialize(&text_call(&model.name, operation)?.0, model)
                 .ok()
                 .filter(|written| written.content_headers.is_empty())?;
             Some(HealthProbe { operation, body: written.body.as_bytes()?.clone(), timeouts: model.timeouts })
@@ -45,9 +46,16 @@ pub fn probe(model: &Model) -> Option<HealthProbe> {
     )
 }
 
+/// Whether calls of `operation` can ask for a probe of the model. A client's own account must not pay for one.
+pub fn is_possible(candidate: &ModelCandidate, operation: Operation) -> bool {
+    use Operation::{Chat, Completions, Embeddings, Moderations, Rerank};
+    candidate.model.serving.probe
+        && candidate.client_provider.is_none()
+        && matches!(operation, Chat | Embeddings | Completions | Moderations | Rerank)
+}
+
 /// The smallest call of an operation that takes text and returns little.
-fn text_call(model: &Model, operation: Operation) -> Option<ParsedCall> {
-    let name = &model.name;
+pub fn text_call(name: &ModelName, operation: Operation) -> Option<(ParsedCall, CallTarget)> {
     let other = CallKind::Other(operation);
     let (verb, body) = match operation {
         Operation::Chat => (
@@ -60,7 +68,8 @@ fn text_call(model: &Model, operation: Operation) -> Option<ParsedCall> {
         Operation::Rerank => (other, json!({"model": name, "query": "Hi", "documents": ["Hi"]})),
         _of_media => return None,
     };
-    super::read(&CallTarget { verb, ..CallTarget::default() }, body.to_string().into()).ok()
+    let target = CallTarget { verb, ..CallTarget::default() };
+    Some((super::read(&target, body.to_string().into()).ok()?, target))
 }
 
 fn serialize(call: &ParsedCall, model: &Model) -> Result<SerializedCall, ParseError> {

@@ -60,8 +60,10 @@ pub struct CallRoute {
     pub(super) is_downgraded: bool,
     pub downgrade: DowngradeKinds,
     pub(super) is_last_resort: bool,
-    /// The advice for all targets together, if they seem to hang and the last resort accepts the call.
-    pub hang: upstream::Suspicion,
+    /// Whether the last resort is tried first, because all targets hang.
+    pub skips_hung: bool,
+    /// The targets that may be due for a probe.
+    pub doubted: Vec<super::DoubtedTarget>,
     /// Set if one of the call's groups learns.
     pub(super) learning: Option<LearningContext>,
     pub(super) region: RegionName,

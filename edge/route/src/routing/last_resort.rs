@@ -5,7 +5,6 @@ use std::sync::Arc;
 use base::Code;
 use edge_core::plan::{ModelRole, ResolvedRoute};
 use edge_front::identity::Caller;
-use upstream::Suspicion;
 use wire::catalog::Operation;
 
 use super::{CallRoute, RouteError, RoutingContext};
@@ -55,27 +54,21 @@ pub(super) fn route_after(
     Ok(route)
 }
 
-/// Whether a call should try the last resort before targets that all seem to hang, or may fall back to it from a trial.
-pub(super) fn advise_on_hang(own: &CallRoute, context: &RoutingContext<'_>) -> Suspicion {
+/// Lets a call try the last resort first, if all of its targets hang.
+pub(super) fn skip_hung_targets(own: &mut CallRoute, context: &RoutingContext<'_>) {
     let has_fallbacks = |_: &_| !own.is_pinned() && context.call.operation() != Operation::Realtime;
-    let Some(fallback) = own.fallback_model().filter(has_fallbacks) else { return Suspicion::None };
-    let regions = &context.router.regions;
+    let Some(fallback) = own.fallback_model().filter(has_fallbacks) else { return };
     let accepts = |_: &_| {
         let untraced = RoutingContext { trace: &RouteTrace::default(), ..*context };
         super::route_over(fallback, ModelRole::LastResort, &untraced).is_ok()
     };
-    match own.hanging_targets(&context.router.view.load(), regions).filter(accepts) {
-        None => Suspicion::None,
-        Some((_hanging, true)) => Suspicion::Trial,
-        Some((hanging, false)) => {
-            context
-                .trace
-                .step("last_resort", || format!("no target answers, so {} is tried first", fallback.name()));
-            if !context.arrival.is_dry_run() {
-                regions.silences.record_diverted(hanging);
-            }
-            Suspicion::Avoid
-        }
+    if let Some(hung) = own.hung_targets(&context.router.view.load(), &context.router.regions).filter(accepts)
+    {
+        context
+            .trace
+            .step("last_resort", || format!("no target answers, so {} is tried first", fallback.name()));
+        own.doubted.extend(hung);
+        own.skips_hung = true;
     }
 }
 

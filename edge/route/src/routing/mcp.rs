@@ -13,6 +13,7 @@ use wire::catalog::{Operation, Residency};
 use super::CallRoute;
 use super::downgrade::DowngradeKinds;
 use crate::context::NodeContext;
+use crate::convert::ParsedCall;
 use crate::destination::{Destination, PermittedModels};
 use crate::route_trace::RouteTrace;
 
@@ -60,7 +61,8 @@ impl CallRoute {
             is_downgraded: false,
             downgrade: DowngradeKinds::default(),
             is_last_resort: false,
-            hang: upstream::Suspicion::None,
+            skips_hung: false,
+            doubted: Vec::new(),
             learning: None,
             region: node.region.clone(),
             at,
@@ -79,6 +81,23 @@ impl CallRoute {
         let route =
             Self::to_server(node, self.bounds.destination(model)?, Operation::Chat, residency, Vec::new());
         Some(Self { pin: self.pin.clone(), ..route })
+    }
+
+    /// The paths to one `model` of this route for a `probe`, which only the provider's budgets pay for.
+    pub fn for_probe(
+        &self,
+        node: &NodeContext,
+        model: &Arc<ModelCandidate>,
+        probe: &ParsedCall,
+    ) -> Option<Self> {
+        let payers = self.payers.iter().filter(|payer| payer.is_of_provider() && payer.pays_for(model.index));
+        let (server, residency) = (self.bounds.destination(model)?, &self.steering_context.residency);
+        let mut route =
+            Self::to_server(node, server, probe.operation(), residency, payers.cloned().collect());
+        route.recompute_bounds(probe, None);
+        // A probe is no demand.
+        route.steering_context.is_dry_run = true;
+        Some(route)
     }
 
     /// Forgets all failures, and leaves only the paths to `owner`. `None` if that replica is no longer configured.

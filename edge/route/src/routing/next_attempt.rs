@@ -5,28 +5,51 @@ use std::sync::Arc;
 
 use edge_core::plan::{ModelCandidate, NodeLinks, TargetAttempt, UpstreamPath};
 use edge_link::regions::{PlannedAttempt, RegionSteering};
-use upstream::Suspicion;
 use wire::catalog::policy::SubstituteWhen;
 
 use super::{CallRoute, bound_at, serving_region};
 
+/// A model that may be slow, or with a path, one that is silent there.
+#[derive(Debug)]
+pub struct DoubtedTarget {
+    pub candidate: Arc<ModelCandidate>,
+    pub path: Option<UpstreamPath>,
+}
+
+impl From<TargetAttempt> for DoubtedTarget {
+    fn from(TargetAttempt { candidate, path }: TargetAttempt) -> Self {
+        Self { candidate, path: Some(path) }
+    }
+}
+
 impl CallRoute {
     /// The next attempt; `None` when nothing is left to try.
     pub fn next(&mut self, links: &NodeLinks, regions: &RegionSteering) -> Option<PlannedAttempt> {
-        let (mut planned, silent) = self.choose(links, regions, &[Suspicion::Avoid]);
+        let (mut planned, silent) = self.choose(links, regions, true);
         if planned.is_none() && !silent.is_empty() {
-            planned = self.choose(links, regions, &[]).0;
-        } else if !self.steering_context.is_dry_run {
-            regions.silences.record_diverted(silent);
+            planned = self.choose(links, regions, false).0;
         }
+        self.doubted.extend(silent);
         self.trace_skipped(planned.as_ref());
         planned
     }
 
-    /// Whether the call has a target left that is not suspected of hanging.
-    pub fn has_answering_target(&mut self, links: &NodeLinks, regions: &RegionSteering) -> bool {
-        self.hang == Suspicion::Trial
-            || self.choose(links, regions, &[Suspicion::Avoid, Suspicion::Trial]).0.is_some()
+    /// The same by `path` if one is given, unless an operator has closed its site.
+    pub fn next_at(
+        &mut self,
+        path: Option<&UpstreamPath>,
+        links: &NodeLinks,
+        regions: &RegionSteering,
+    ) -> Option<PlannedAttempt> {
+        let Some(path) = path else { return self.next(links, regions) };
+        let candidate = self.resolved_route.candidates().next()?;
+        regions.pick(
+            &mut self.steering_context,
+            candidate,
+            bound_at(&self.bounds, candidate)?,
+            vec![path.clone()],
+            true,
+        )
     }
 
     /// Whether the call can choose among models, or among the regions and the provider of `candidate`.
@@ -34,38 +57,34 @@ impl CallRoute {
         self.has_choice || has_several_sites(candidate) || self.fallback_model().is_some()
     }
 
-    /// If every target is suspected of hanging, returns them all, and whether one is due for a trial.
-    pub(super) fn hanging_targets(
+    /// All targets, if every one has stopped answering.
+    pub(super) fn hung_targets(
         &self,
         links: &NodeLinks,
         regions: &RegionSteering,
-    ) -> Option<(Vec<TargetAttempt>, bool)> {
+    ) -> Option<Vec<DoubtedTarget>> {
         let tenant = self.steering_context.tenant.as_ref()?;
-        let mut hanging = Vec::new();
-        let mut has_trial = false;
+        let mut hung = Vec::new();
         let is_usable = |candidate: &ModelCandidate| self.bound(candidate).is_some();
         let answering = self.plan.choose(links, is_usable, |candidate, paths, _last_resort| {
             for path in paths {
-                match regions.silences.suspicion(candidate, &path, tenant) {
-                    Suspicion::None => return Some(()),
-                    suspicion @ (Suspicion::Avoid | Suspicion::Trial) => {
-                        has_trial |= suspicion == Suspicion::Trial;
-                    }
+                if !regions.silences.is_avoided(candidate, &path, tenant) {
+                    return Some(());
                 }
-                hanging.push(TargetAttempt { candidate: Arc::clone(candidate), path });
+                hung.push(DoubtedTarget { candidate: Arc::clone(candidate), path: Some(path) });
             }
             None
         });
-        (answering.is_none() && !hanging.is_empty()).then_some((hanging, has_trial))
+        (answering.is_none() && !hung.is_empty()).then_some(hung)
     }
 
-    /// The best attempt at a target under none of the `excluded` suspicions, and those that were passed over for one.
+    /// The best attempt, and the targets that were passed over if it `avoids_silent` ones.
     fn choose(
         &mut self,
         links: &NodeLinks,
         regions: &RegionSteering,
-        excluded: &[Suspicion],
-    ) -> (Option<PlannedAttempt>, Vec<TargetAttempt>) {
+        avoids_silent: bool,
+    ) -> (Option<PlannedAttempt>, Vec<DoubtedTarget>) {
         let Self { plan, steering_context, bounds, demoted, pin, region, gate, has_choice, .. } = self;
         let bound = |candidate: &ModelCandidate| bound_at(bounds, candidate);
         let mut silent = Vec::new();
@@ -77,17 +96,15 @@ impl CallRoute {
             };
             plan.choose(links, is_usable, |candidate, mut paths, last_resort| {
                 paths.retain(|path| pin.is_none() || serving_region(candidate, path, region) == pin.as_ref());
-                let tenant =
-                    steering_context.tenant.as_ref().filter(|_| *has_choice || has_several_sites(candidate));
+                let has_alternative = avoids_silent && (*has_choice || has_several_sites(candidate));
+                let tenant = steering_context.tenant.as_ref().filter(|_| has_alternative);
                 let is_silent = |path: &mut UpstreamPath| {
-                    tenant.is_some_and(|tenant| {
-                        excluded.contains(&regions.silences.suspicion(candidate, path, tenant))
-                    })
+                    tenant.is_some_and(|tenant| regions.silences.is_avoided(candidate, path, tenant))
                 };
                 let passed_over: Vec<_> = paths.extract_if(.., is_silent).collect();
                 for path in passed_over {
                     steering_context.skip(&candidate.model, (&path, &*region), "has stopped answering");
-                    silent.push(TargetAttempt { candidate: Arc::clone(candidate), path });
+                    silent.push(DoubtedTarget { candidate: Arc::clone(candidate), path: Some(path) });
                 }
                 // A demoted or silent target is better than a path that appears to be down.
                 let bound =

@@ -1,4 +1,4 @@
-//! Moves a model to the end of its route while it is slow, or while all of its answers are empty, refusals or errors.
+//! Moves a model to the end of its route while another is faster, or while all of its answers are empty, refusals or errors.
 //!
 //! The edge decides this because only it knows whether another model can take a call. Calls with one model are not
 //! tracked and take no lock here.
@@ -11,24 +11,26 @@ use edge_core::plan::{ModelCandidate, UpstreamPath};
 use edge_front::rng::Rng;
 use egress::CallError;
 use runtime::{Host, Lock};
-use upstream::{AffinityId, FailureStreak, ModelSpeed, SlowModelBreaker};
+use upstream::{AffinityId, LatencyDetector, ModelSpeed, TenantBreakers, TripReason};
 use wire::call::{CallFailure, CallHead};
 use wire::catalog::{CallFeature, Model, Operation};
 
-use crate::convert::ParsedCall;
+use super::DoubtedTarget;
+use crate::convert::{ParsedCall, probe};
 
-/// Consecutive refusals after which a tenant's calls try the model last.
-const MAX_REFUSALS: u32 = 3;
-/// How long they do so after the latest refusal.
-const REFUSED_FOR: Duration = Duration::from_secs(15);
+/// The consecutive results after which calls try a model last: refusals, a provider's server errors through all relays
+/// (each of which has a circuit breaker of its own), and empty answers.
+const REFUSALS: (TripReason, u32) = (TripReason::Denied, 3);
+const RELAYED_ERRORS: (TripReason, u32) = (TripReason::Consecutive, 3);
+const EMPTY_ANSWERS: (TripReason, u32) = (TripReason::Empty, 5);
 /// How long after a failure a model is no alternative to a slow one.
 const FAILED_FOR: Duration = Duration::from_secs(5);
 /// The assumed prefill time per input token of a model without a measured speed.
 const PREFILL_PER_TOKEN: Duration = Duration::from_micros(200);
+/// The most models of one route that are probed at once, as alternatives to a slow one.
+const MAX_DOUBTED: usize = 3;
 /// Maximum models tracked.
 const MAX_MODELS: usize = 32 * 1024;
-/// Maximum refused tenants tracked per model. Each has one entry.
-const MAX_TENANTS: usize = 2048;
 
 /// This edge's observations of the models that calls can choose among.
 #[derive(Debug)]
@@ -39,15 +41,13 @@ pub struct ModelStandings {
 }
 
 /// The observations of one model.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Standing {
-    breaker: SlowModelBreaker,
+    latency: LatencyDetector,
+    failures: TenantBreakers,
+    /// Apart from the failures, because an empty answer begins like a success.
+    empty_answers: TenantBreakers,
     failed_until: Mono,
-    empty_answers: FailureStreak<5>,
-    /// A provider's server errors through all relays, each of which has a circuit breaker of its own.
-    relayed_errors: FailureStreak<3>,
-    /// Each tenant's consecutive refusals, and the time of the latest.
-    refusals: GenerationCache<TenantName, (u32, Mono)>,
 }
 
 /// An attempt whose result will be recorded.
@@ -69,28 +69,47 @@ impl ModelStandings {
         }
     }
 
-    /// The indices of the `candidates` that a call of `tenant` should try last. Empty unless a healthy one remains.
+    /// The indices of the `candidates` that a call of `tenant` should try last; empty unless a healthy one remains. Also
+    /// returns those whose speed is in doubt.
     pub(super) fn demoted<'a>(
         &self,
         candidates: impl Iterator<Item = &'a Arc<ModelCandidate>>,
         tenant: &TenantName,
-    ) -> Vec<usize> {
+        call: &ParsedCall,
+    ) -> (Vec<usize>, Vec<DoubtedTarget>) {
         let now = self.host.now();
         let models = self.models.lock();
-        let mut demoted = Vec::new();
-        let mut has_cause = false;
-        let mut has_healthy = false;
+        let (mut demoted, mut doubted) = (Vec::new(), Vec::new());
+        let (mut has_cause, mut has_healthy) = (false, false);
+        // The typical time of a slow model, until a faster one follows it.
+        let mut to_beat = None::<Duration>;
         for candidate in candidates {
             let standing = models.peek(&model_id(candidate));
-            let is_avoided = standing.is_some_and(|of| of.is_avoided_by(tenant, now));
-            if is_avoided || standing.is_some_and(|of| now < of.failed_until) {
+            let latency = standing.map(|of| &of.latency);
+            let typical = to_beat.and_then(|_| latency?.typical(now));
+            let is_unmeasured =
+                to_beat.is_some() && typical.is_none() && probe::is_possible(candidate, call.operation());
+            if (is_unmeasured && doubted.len() < MAX_DOUBTED)
+                || latency.is_some_and(LatencyDetector::is_suspect)
+            {
+                doubted.push(DoubtedTarget { candidate: Arc::clone(candidate), path: None });
+            }
+            let is_no_faster = to_beat.is_some_and(|slow| {
+                is_unmeasured
+                    || reasons(&candidate.model, call)
+                    || typical.is_some_and(|time| time * 2 > slow)
+            });
+            let slow = latency.and_then(|latency| latency.slow(now));
+            let is_avoided = slow.is_some() || standing.is_some_and(|of| of.is_avoided_by(tenant, now));
+            if is_avoided || is_no_faster || standing.is_some_and(|of| now < of.failed_until) {
                 demoted.push(candidate.index);
+                to_beat = to_beat.or_else(|| slow.filter(|_| !has_healthy));
             } else {
-                has_healthy = true;
+                (has_healthy, to_beat) = (true, None);
             }
             has_cause |= is_avoided;
         }
-        if has_cause && has_healthy { demoted } else { Vec::new() }
+        (if has_cause && has_healthy { demoted } else { Vec::new() }, doubted)
     }
 
     /// Registers an attempt that is being sent.
@@ -104,7 +123,8 @@ impl ModelStandings {
         let began = self.host.now();
         let prefill = is_timed(model, call, head).then(|| prefill(model, head.input));
         if prefill.is_some() {
-            self.update(candidate, |standing| standing.breaker.begin(began, self.rng.next_u64()));
+            let has_probes = probe::is_possible(candidate, head.operation);
+            self.update(candidate, |standing| standing.latency.begin(has_probes, began));
         }
         ObservedAttempt { candidate: Arc::clone(candidate), tenant: head.tenant.clone(), began, prefill }
     }
@@ -112,78 +132,87 @@ impl ModelStandings {
     /// Records the attempt's first content, or its failure.
     pub fn end(&self, attempt: ObservedAttempt, path: &UpstreamPath, failed: Option<&CallError>) {
         let ObservedAttempt { candidate, tenant, began, prefill } = attempt;
-        let model = &candidate.model;
         let now = self.host.now();
-        let is_relayed = matches!(path, UpstreamPath::Central(_)) && model.replicas.is_empty();
-        self.update(&candidate, |standing| match failed.map(|failed| &failed.failure) {
-            Some(failure) if is_refusal(failure) && candidate.client_provider.is_some() => {}
-            Some(failure) if is_refusal(failure) => standing.record_refusal(tenant, now),
-            Some(failure) if failure.code.elsewhere() == Elsewhere::Yes => {
-                standing.failed_until = now + FAILED_FOR;
-                if is_relayed && failed.is_some_and(is_server_failure) {
-                    standing.relayed_errors.record(&tenant, true, now);
+        let is_relayed = matches!(path, UpstreamPath::Central(_)) && candidate.model.replicas.is_empty();
+        self.update(&candidate, |standing| {
+            let rule = match failed.map(|failed| &failed.failure) {
+                Some(failure) if is_refusal(failure) => {
+                    Some(REFUSALS).filter(|_| candidate.client_provider.is_none())
                 }
-            }
-            Some(_of_the_request) => {}
-            None => {
-                standing.refusals.remove(&tenant);
-                standing.relayed_errors.record(&tenant, false, now);
-                let Some(prefill) = prefill else { return };
-                let after = now.since(began).saturating_sub(prefill);
-                let has_spares = model.replicas.len() + usize::from(candidate.relayed) > 1 || model.replicas.iter().any(wire::catalog::Replica::is_discovering);
-                if standing.breaker.record(began, after, has_spares, now, self.rng.next_u64()) {
-                    tracing::warn!(model = %model.name, "a model is slower than `slow_ms`; routes try it last");
+                Some(failure) if failure.code.elsewhere() == Elsewhere::Yes => {
+                    standing.failed_until = now + FAILED_FOR;
+                    Some(RELAYED_ERRORS).filter(|_| is_relayed && failed.is_some_and(is_server_failure))
                 }
+                Some(_of_the_request) => None,
+                None => {
+                    standing.failures.record_success(&tenant, began);
+                    let took = prefill.map(|prefill| now.since(began).saturating_sub(prefill));
+                    took.into_iter().for_each(|took| standing.record_time(&candidate, took, false, now));
+                    None
+                }
+            };
+            if let Some(rule) = rule {
+                standing.failures.record_failure(&tenant, rule, began, now, self.rng.next_u64());
             }
         });
     }
 
-    /// Records whether a complete answer was empty.
-    pub fn record_answer(&self, candidate: &ModelCandidate, tenant: &TenantName, is_empty: bool) {
+    /// Records whether the complete answer of a call that `began` then was empty.
+    pub fn record_answer(
+        &self,
+        candidate: &ModelCandidate,
+        tenant: &TenantName,
+        began: Mono,
+        is_empty: bool,
+    ) {
         let now = self.host.now();
-        self.update(candidate, |standing| {
-            if standing.empty_answers.record(tenant, is_empty, now) {
+        self.update(candidate, |Standing { empty_answers, .. }| {
+            if !is_empty {
+                return empty_answers.record_success(tenant, began);
+            }
+            let was_avoided = empty_answers.blocks_until(tenant, now).is_some();
+            empty_answers.record_failure(tenant, EMPTY_ANSWERS, began, now, u64::MAX);
+            if !was_avoided && empty_answers.blocks_until(tenant, now).is_some() {
                 tracing::warn!(model = %candidate.served_name(), "a model gives only empty answers; routes try it last");
             }
         });
     }
 
-    fn update(&self, candidate: &ModelCandidate, update: impl FnOnce(&mut Standing)) {
+    /// Returns whether a probe of the model's speed is due, and schedules the next.
+    pub fn take_probe(&self, candidate: &ModelCandidate) -> bool {
+        self.update(candidate, |standing| standing.latency.take_probe(self.host.now()))
+    }
+
+    pub fn record_probe(&self, candidate: &ModelCandidate, took: Duration) {
+        self.update(candidate, |standing| standing.record_time(candidate, took, true, self.host.now()));
+    }
+
+    fn update<T>(&self, candidate: &ModelCandidate, update: impl FnOnce(&mut Standing) -> T) -> T {
         let id = model_id(candidate);
-        let limit = Duration::from_millis(candidate.model.serving.slow_ms.into());
         let mut models = self.models.lock();
-        if let Some(standing) = models.get_mut(&id).filter(|of| of.breaker.limit() == limit) {
+        if let Some(standing) = models.get_mut(&id) {
             return update(standing);
         }
-        let mut standing = Standing {
-            breaker: SlowModelBreaker::new(limit),
-            failed_until: Mono::ZERO,
-            empty_answers: FailureStreak::default(),
-            relayed_errors: FailureStreak::default(),
-            refusals: GenerationCache::with_capacity(MAX_TENANTS),
-        };
-        update(&mut standing);
+        let mut standing = Standing::default();
+        let result = update(&mut standing);
         models.insert(id, standing);
+        result
     }
 }
 
 impl Standing {
     fn is_avoided_by(&self, tenant: &TenantName, now: Mono) -> bool {
-        self.breaker.is_open(now)
-            || self.refuses(tenant, now)
-            || self.empty_answers.is_avoided_by(tenant, now)
-            || self.relayed_errors.is_avoided_by(tenant, now)
+        self.failures
+            .blocks_until(tenant, now)
+            .or_else(|| self.empty_answers.blocks_until(tenant, now))
+            .is_some()
     }
 
-    fn refuses(&self, tenant: &TenantName, now: Mono) -> bool {
-        self.refusals
-            .peek(tenant)
-            .is_some_and(|(count, at)| *count >= MAX_REFUSALS && now < *at + REFUSED_FOR)
-    }
-
-    fn record_refusal(&mut self, tenant: TenantName, now: Mono) {
-        let count = self.refusals.remove(&tenant).map_or(0, |(count, _at)| count);
-        self.refusals.insert(tenant, (count.saturating_add(1), now));
+    fn record_time(&mut self, candidate: &ModelCandidate, took: Duration, is_probe: bool, now: Mono) {
+        let limit = Duration::from_millis(candidate.model.serving.slow_ms.into());
+        if self.latency.record(took, limit, is_probe, now) {
+            tracing::warn!(model = %candidate.served_name(), "a model is slower than `slow_ms`; routes prefer a faster one");
+        }
     }
 }
 

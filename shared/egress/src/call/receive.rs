@@ -345,7 +345,7 @@ impl UpstreamAttempt<'_> {
         let wait = self.target().retry_after(body);
         let verdict = self.classify(upstream, error.status.unwrap_or(500), &error, wait);
         let upstream_message = error.message.as_str().into();
-        let message = error_message(verdict.code, error.message);
+        let message = error_message(verdict, error.message);
         ExchangeError {
             status: Some(200),
             upstream_message,
@@ -378,7 +378,11 @@ impl UpstreamAttempt<'_> {
         let wait = wait.or_else(|| upstream_message.and_then(|body| target.retry_after(body)));
         let matched =
             error.clone().or_else(|| upstream_message.map(|body| unparsed_error(body))).unwrap_or_default();
-        let verdict = self.classify(&source.permit.instance().spec, effective_status, &matched, wait);
+        let mut verdict = self.classify(&source.permit.instance().spec, effective_status, &matched, wait);
+        if effective_status == 429 && upstream_message.is_some_and(|body| classify::limits_only_schemas(body))
+        {
+            verdict.health = HealthSignal::Unknown;
+        }
         let verdict = source.permit.record_error(verdict);
         let usage = upstream_message.and_then(|body| self.usage_of_failure(adapter.as_ref(), body));
         source.permit.settle(Some(usage.unwrap_or_default()));
@@ -388,7 +392,7 @@ impl UpstreamAttempt<'_> {
         let words = error.map(|error| error.message).unwrap_or_default();
         let upstream_message = words.as_str().into();
         let is_missing = verdict.health == HealthSignal::ModelMissing && verdict.code == Code::UpstreamError;
-        let message = if is_missing { MODEL_MISSING.into() } else { error_message(verdict.code, words) };
+        let message = if is_missing { MODEL_MISSING.into() } else { error_message(verdict, words) };
         let body = read.ok();
         if body.is_some() {
             source.finish();
@@ -444,7 +448,7 @@ async fn start_events(
             let upstream_message = events.error_message().unwrap_or_default().to_owned();
             let failure = ExchangeError {
                 upstream_message: upstream_message.as_str().into(),
-                ..ExchangeError::new(verdict, error_message(verdict.code, upstream_message))
+                ..ExchangeError::new(verdict, error_message(verdict, upstream_message))
             };
             Err(failure.with_usage(events.usage()))
         }

@@ -49,8 +49,10 @@ pub(crate) fn copy_quota_headers(from: &HeaderMap, to: &mut HeaderMap) {
 /// Makes a failure that is specific to the credential an error of the client, without any effect on health.
 pub(crate) const fn blame_client(verdict: FailureVerdict) -> FailureVerdict {
     let code = match (verdict.code, verdict.health) {
+        (Code::UpstreamRateLimited, _) | (_, HealthSignal::AccountLimited(_)) => {
+            Code::ClientCredentialLimited
+        }
         (Code::UpstreamAuth, _) => Code::InvalidClientCredential,
-        (Code::UpstreamRateLimited, _) => Code::ClientCredentialLimited,
         (_, HealthSignal::ModelMissing) => Code::ModelNotFound,
         (code, HealthSignal::ModelForbidden) => code,
         _ => return verdict,

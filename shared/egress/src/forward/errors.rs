@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 
 use base::{Blame, Code};
-use upstream::UpstreamFault;
+use upstream::{FailureVerdict, HealthSignal, UpstreamFault};
+
+pub(crate) const NO_CREDIT: &str = "the gateway's account at the model's provider has no credit or quota left; ask your administrator to add credit there";
 
 /// The message for a failure without an HTTP status.
 pub(crate) const fn fault_message(fault: UpstreamFault) -> &'static str {
@@ -19,9 +21,13 @@ pub(crate) const fn fault_message(fault: UpstreamFault) -> &'static str {
     }
 }
 
-/// The message for a failure with `code`, given the upstream's own message.
-pub(crate) fn error_message(code: Code, upstream_message: String) -> Cow<'static, str> {
+/// The message for a failure, given the upstream's own message.
+pub(crate) fn error_message(
+    FailureVerdict { code, health, .. }: FailureVerdict,
+    upstream_message: String,
+) -> Cow<'static, str> {
     match code {
+        _any if matches!(health, HealthSignal::AccountLimited(_)) => NO_CREDIT.into(),
         _caller if code.blame() == Blame::Caller && !upstream_message.is_empty() => upstream_message.into(),
         Code::UpstreamAuth => {
             "the model's server rejected the gateway's credentials; ask your administrator to update its `credential`".into()

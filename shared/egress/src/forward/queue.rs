@@ -81,6 +81,10 @@ impl<T, S> FairQueue<T, S> {
         self.waiting.load(Ordering::SeqCst) == 0
     }
 
+    pub(crate) fn is_full_for(&self, tenant: &TenantName) -> bool {
+        self.state.lock().queue.is_full_for(tenant)
+    }
+
     /// The number of waiting calls.
     pub(crate) fn depth(&self) -> usize {
         self.waiting.load(Ordering::SeqCst)

@@ -1,10 +1,11 @@
-//! The connection pool of one upstream instance: dialling, reuse, expiry and pre-warming.
+//! The connection pool of one server, which all of its models share: dialling, reuse, expiry and pre-warming.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name};
-use runtime::{ByteStream, Host};
+use runtime::{ByteStream, Host, Lock};
 use wire::catalog::{Dialect, Transport};
 
 use crate::pool::instance::UpstreamInstance;
@@ -12,7 +13,7 @@ use crate::pool::multiplexed::{DialPlan, MultiplexedPool};
 use crate::transport::connection::{Http1Connection, UpstreamConnection};
 use crate::transport::dial::{self, DialError};
 use crate::transport::http2::Http2Options;
-use crate::{ProxyError, UpstreamTls};
+use crate::{Origin, ProxyError, UpstreamTls};
 
 /// Delay after a failed attempt to pre-warm a connection.
 const PREWARM_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -27,9 +28,13 @@ const PREWARM_TIMEOUT: Duration = Duration::from_secs(2);
 /// own. Servers often close after a few seconds without notice, and a tool call that meets the close cannot be sent again.
 const MCP_IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The open connections of an instance that can take a call.
+/// The instances at each server, by its host and port. Those in one list share a pool.
+#[derive(Debug, Default)]
+pub(super) struct ServerPools(BTreeMap<String, Vec<Vec<Arc<UpstreamInstance>>>>);
+
+/// The open connections to a server that can take a call.
 #[derive(Default)]
-pub(super) struct ConnectionPool {
+pub(crate) struct ConnectionPool {
     /// Idle HTTP/1.1 connections, most recently used last.
     #[expect(clippy::vec_box, reason = "a connection is large, and stays boxed while a call uses it")]
     idle: Vec<Box<Http1Connection>>,
@@ -42,6 +47,35 @@ pub(super) struct ConnectionPool {
     connect_error: Option<(Mono, String)>,
     /// When a response was last read to its end.
     answered: Mono,
+}
+
+impl ServerPools {
+    /// The pool for `origin`: that of an instance here or `before`, or else a new one.
+    pub(super) fn pool_for(&self, origin: &Origin, before: &Self) -> Arc<Lock<ConnectionPool>> {
+        let known = [self, before].into_iter().filter_map(|pools| pools.0.get(&origin.address())).flatten();
+        let same = known
+            .filter_map(|instances| instances.first())
+            .find(|one| one.spec.origin.shares_connections(origin));
+        same.map(|instance| Arc::clone(instance.connections())).unwrap_or_default()
+    }
+
+    pub(super) fn add(&mut self, instance: &Arc<UpstreamInstance>) {
+        let pools = self.0.entry(instance.spec.origin.address()).or_default();
+        let is_same =
+            |other: &Arc<UpstreamInstance>| Arc::ptr_eq(other.connections(), instance.connections());
+        match pools.iter_mut().find(|instances| instances.first().is_some_and(is_same)) {
+            Some(instances) => instances.push(Arc::clone(instance)),
+            None => pools.push(vec![Arc::clone(instance)]),
+        }
+    }
+
+    /// Drops closed and expired connections. Returns an instance in service of each pool that should be pre-warmed.
+    pub(super) fn sweep(&self, now: Mono, keep_alive: KeepAliveOptions) -> Vec<Arc<UpstreamInstance>> {
+        let pools = self.0.values().flatten();
+        let chosen =
+            pools.filter_map(|all| all.iter().find(|one| one.is_in_service()).or_else(|| all.first()));
+        chosen.filter(|instance| instance.sweep(now, keep_alive)).cloned().collect()
+    }
 }
 
 impl ConnectionPool {
@@ -74,12 +108,13 @@ impl crate::Egress {
         const RECENT: Duration = Duration::from_secs(300);
         let groups = self.shared.groups.load();
         let now = self.shared.host.now();
-        let instances = || groups.values().flat_map(|group| &group.instances);
-        let errors = instances().filter_map(|instance| {
-            let (at, error) = instance.connections().lock().connect_error.clone()?;
-            let mut same = instances().filter(|other| other.spec.name == instance.spec.name);
-            (now < at + RECENT && same.all(|other| other.connections().lock().answered <= at))
-                .then(|| (instance.spec.name.clone(), error))
+        let errors = groups.values().flat_map(|group| &group.instances).filter_map(|instance| {
+            let pool = instance.connections().lock();
+            let (_at, error) = pool
+                .connect_error
+                .as_ref()
+                .filter(|(at, _error)| now < *at + RECENT && pool.answered <= *at)?;
+            Some((instance.spec.name.clone(), error.clone()))
         });
         errors.collect()
     }
@@ -141,7 +176,7 @@ impl UpstreamInstance {
     }
 
     /// Drops closed and expired connections. Returns true if another should be pre-warmed.
-    pub(crate) fn sweep(&self, now: Mono, keep_alive: KeepAliveOptions) -> bool {
+    fn sweep(&self, now: Mono, keep_alive: KeepAliveOptions) -> bool {
         let healthy = self.is_in_service();
         let mut pool = self.connections().lock();
         pool.idle.retain_mut(|connection| connection.is_usable(now, keep_alive.idle_timeout));

@@ -12,13 +12,14 @@ use runtime::Lock;
 use smallvec::SmallVec;
 use upstream::{
     AffinityId, Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, PrefixMatches,
-    QueueLimits, ReplicaBalancer, Suspicion,
+    QueueLimits, ReplicaBalancer,
 };
 use wire::call::ServeAt;
 use wire::catalog::{Dialect, ServingPolicy};
 use wire::regions::replica_key;
 
 use crate::Upstream;
+use crate::pool::connections::ConnectionPool;
 use crate::pool::instance::{ChosenSeat, InstancePermit, UpstreamInstance, jitter};
 use crate::pool::provider::ProviderAccount;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
@@ -71,6 +72,7 @@ impl InstanceGroup {
         &self,
         spec: Upstream,
         account: Option<Arc<ProviderAccount>>,
+        connections: Arc<Lock<ConnectionPool>>,
         joins: bool,
         now: Mono,
     ) -> UpstreamInstance {
@@ -84,7 +86,7 @@ impl InstanceGroup {
         if let Some(breaker) = replicas.breaker(index).filter(|_| spec.origin.is_unresolved()) {
             breaker.latch();
         }
-        UpstreamInstance::new(spec, account, Arc::clone(&self.replicas), index)
+        UpstreamInstance::new(spec, account, connections, Arc::clone(&self.replicas), index)
     }
 
     /// Adds an instance, and applies its settings to the balancer and to the queue, whose defaults are `queue_limits`.
@@ -127,7 +129,7 @@ impl InstanceGroup {
             let breaker = replicas.breaker(member.index())?;
             if is_untested {
                 // Another tenant's requests may have caused the failures, so this call probes at once.
-                breaker.abandon(breaker.generation(), now);
+                breaker.request_probe(now);
             }
             if breaker.is_open_for_slowness()
                 && member.availability(limits, request, now) == Ok(Some(Availability::Free))
@@ -137,17 +139,13 @@ impl InstanceGroup {
                     continue;
                 }
             }
-            let availability = match breaker.tripped() {
-                _ if breaker.is_latched() => {
-                    Ok(Some(Availability::Ejected { until: now + LATCHED_RETRY_AFTER }))
-                }
-                Some(_) if now < breaker.next_probe() => {
-                    Ok(Some(Availability::Ejected { until: breaker.next_probe() }))
-                }
-                Some(_) | None => member.availability(limits, request, now),
+            let ejected =
+                breaker.blocks_until(now).or_else(|| breaker.is_latched().then(|| now + LATCHED_RETRY_AFTER));
+            let availability = match ejected {
+                Some(until) => Ok(Some(Availability::Ejected { until })),
+                None => member.availability(limits, request, now),
             };
-            let is_silent =
-                self.instances.len() > 1 && member.suspicion(request.call, now) == Suspicion::Avoid;
+            let is_silent = self.instances.len() > 1 && member.is_silent(request.call, now);
             has_full |= !is_silent && matches!(availability, Ok(Some(Availability::Full { .. })));
             match availability {
                 Ok(Some(Availability::Free)) if is_silent => silent.push(member),
@@ -160,10 +158,8 @@ impl InstanceGroup {
             }
         }
         let has_other = has_full || !free.is_empty() || slow.is_some();
-        for member in silent {
-            if has_other {
-                member.record_diverted();
-            } else if replicas.breaker(member.index())?.tripped().is_none() {
+        for member in silent.into_iter().filter(|_| !has_other) {
+            if replicas.breaker(member.index())?.tripped().is_none() {
                 free.push(member.index());
             } else {
                 due.get_or_insert(member);
@@ -186,7 +182,7 @@ impl InstanceGroup {
             }
         };
         let slow = slow.filter(|_| !matches!(best, Some(Availability::Full { .. })));
-        let Some(ticket) = ticket.or_else(|| replicas.acquire_slow(slow?, request.call.input, now)) else {
+        let Some(ticket) = ticket.or_else(|| replicas.acquire_at(slow?, request.call.input, now)) else {
             let limited = blocked.filter(|block| block.reason == KeyBlockReason::RateLimited);
             return Some(match best {
                 Some(Availability::Full { until }) => SlotResult::Full { until },

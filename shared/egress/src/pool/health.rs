@@ -29,9 +29,6 @@ const IDENTIFY_DELAY: Duration = Duration::from_secs(10);
 /// Another program may take a server's place.
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The least time between the starts of two probes that silence causes.
-const SILENCE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
-
 /// A health check: the smallest valid request for a model, in its servers' dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthProbe {
@@ -57,8 +54,6 @@ pub struct PoolLoad {
 #[derive(Debug, Default)]
 pub(crate) struct HealthCheckTasks {
     probe: RepeatedTask,
-    /// The earliest start of a probe that silence causes.
-    next_silence_probe: Mono,
     identify: RepeatedTask,
     scrape: RepeatedTask,
     adapters: RepeatedTask,
@@ -181,15 +176,15 @@ impl InstanceGroup {
         others.into_iter().for_each(|(index, load)| replicas.set_remote_load(index, load, now));
         let mut load = PoolLoad { occupancy: replicas.occupancy(now), outages: Vec::new(), queued };
         // While no replica answers its probes, a new call would wait at least as long, which turns other edges away too.
-        let serving = self.instances.iter().filter(|member| {
-            replicas.breaker(member.index()).is_some_and(|breaker| breaker.traffic_share(now) > 0.0)
-        });
+        let serving = self
+            .instances
+            .iter()
+            .filter(|member| replicas.breaker(member.index()).is_some_and(|breaker| breaker.is_closed()));
         if let Some(delay) = serving.map(|member| member.probe_delay(now)).min().flatten() {
             load.occupancy.waits.iter_mut().for_each(|wait| *wait = delay.max(*wait));
         }
         for member in &self.instances {
-            let Some(breaker) =
-                replicas.breaker(member.index()).filter(|breaker| breaker.traffic_share(now) <= 0.0)
+            let Some(breaker) = replicas.breaker(member.index()).filter(|breaker| !breaker.is_closed())
             else {
                 continue;
             };
@@ -198,7 +193,7 @@ impl InstanceGroup {
             if reason.is_some()
                 && !member.has_probe()
                 && !member.server().lock().check.is_down()
-                && now >= breaker.next_probe()
+                && breaker.blocks_until(now).is_none()
                 && load.occupancy.waits.is_empty()
             {
                 load.occupancy.waits.push(Duration::ZERO);
@@ -226,6 +221,7 @@ impl EgressState {
                 self.check_health(group, member, now);
                 self.observe_server(member, now);
                 self.poll_adapters(member, now);
+                self.check_queue(member, now);
             }
         }
     }
@@ -252,12 +248,8 @@ impl EgressState {
             return;
         }
         if member.has_probe() {
-            let is_silent =
-                now >= tasks.next_silence_probe && member.needs_probe(now) && member.is_in_service();
+            let is_silent = member.is_in_service() && member.take_silence_probe(now);
             tasks.probe.0 = self.start_probe(group, member, is_silent, now);
-            if is_silent {
-                tasks.next_silence_probe = now + SILENCE_PROBE_INTERVAL;
-            }
         } else if member.spec.basic_check.is_none() {
             member.set_problem(ReplicaProblemKind::Probe, None);
             member.server().lock().check = upstream::CheckTracker::default();
@@ -300,7 +292,7 @@ impl EgressState {
         let mut replicas = group.replicas.lock();
         let due = replicas.probe(member.index(), Tokens(1), now);
         let may_queue = due.is_none() && is_silent;
-        let ticket = if may_queue { replicas.acquire_slow(member.index(), Tokens(1), now) } else { due }?;
+        let ticket = if may_queue { replicas.acquire_at(member.index(), Tokens(1), now) } else { due }?;
         let shared = Arc::clone(self);
         let mut call = probe_head(&member.spec, probe);
         let body = probe.body.clone();
@@ -322,9 +314,7 @@ impl EgressState {
             SlotRequest::new(&call, &TriedTargets::default()),
         )?;
         // After a client's call, the model is loaded anyway.
-        let follows_call = replicas
-            .breaker(member.index())
-            .is_some_and(|breaker| breaker.is_suspect() && breaker.tripped().is_none());
+        let follows_call = replicas.is_suspect(member.index());
         drop(replicas);
         permit.mark_probe(may_queue);
         let member = Arc::clone(member);
@@ -341,12 +331,16 @@ impl EgressState {
                 return member.set_problem(ReplicaProblemKind::Probe, None);
             }
             let began = shared.host.now();
-            member.begin_probe(began);
+            let ticket = member.begin_probe(&call, began);
             let sent = shared.send_probe(permit, &call, body).await;
             if sent.is_ok() {
                 member.time_probe(began, shared.host.now());
             }
-            member.end_probe(WaitOutcome::of(sent.as_ref().err().map(|(code, _why)| *code)));
+            member.end_probe(
+                ticket,
+                WaitOutcome::of(sent.as_ref().err().map(|(code, _why)| *code)),
+                shared.host.now(),
+            );
             let failure = sent
                 .err()
                 .filter(|(code, _why)| !matches!(code, Code::UpstreamRateLimited | Code::Overloaded));
@@ -368,7 +362,13 @@ impl EgressState {
     ) -> Result<(), (Code, String)> {
         let now = self.host.now();
         let mut group = InstanceGroup::new(None, &spec.serving, || self.new_queue());
-        let instance = Arc::new(group.add_instance(Upstream { basic_check: None, ..spec }, None, false, now));
+        let instance = Arc::new(group.add_instance(
+            Upstream { basic_check: None, ..spec },
+            None,
+            Arc::default(),
+            false,
+            now,
+        ));
         group.instances.push(Arc::clone(&instance));
         let Some(probe) = &instance.spec.probe else {
             let connected = instance.connect(&self.host, self.options.tls.as_ref()).await;
@@ -385,7 +385,7 @@ impl EgressState {
         }
     }
 
-    async fn send_probe(
+    pub(super) async fn send_probe(
         self: &Arc<Self>,
         permit: Box<InstancePermit>,
         call: &CallHead,
@@ -415,7 +415,7 @@ fn instance_key(member: &UpstreamInstance) -> u64 {
     replica_key(&member.spec.model, &member.spec.name)
 }
 
-fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
+pub(super) fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
     let Timeouts { connect_ms, first_byte_ms, idle_ms, .. } = probe.timeouts;
     CallHead {
         request: RequestId::default(),

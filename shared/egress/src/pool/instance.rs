@@ -43,6 +43,7 @@ pub(crate) struct UpstreamInstance {
 #[derive(Debug)]
 struct InstanceRuntime {
     state: Lock<upstream::InstanceLimiter>,
+    /// Shared by all instances at the same server.
     pool: Arc<Lock<ConnectionPool>>,
     replicas: Arc<Lock<ReplicaBalancer>>,
     /// The instance's index in `replicas`.
@@ -56,6 +57,7 @@ impl UpstreamInstance {
     pub(crate) fn new(
         spec: Upstream,
         account: Option<Arc<ProviderAccount>>,
+        pool: Arc<Lock<ConnectionPool>>,
         replicas: Arc<Lock<ReplicaBalancer>>,
         index: usize,
     ) -> Self {
@@ -69,7 +71,7 @@ impl UpstreamInstance {
             account,
             runtime: Arc::new(InstanceRuntime {
                 state,
-                pool: Arc::default(),
+                pool,
                 replicas,
                 index,
                 health_checks: Lock::default(),
@@ -86,11 +88,8 @@ impl UpstreamInstance {
         replicas: Arc<Lock<ReplicaBalancer>>,
         index: usize,
     ) -> Self {
-        let mut named = Self { model, ..Self::new(self.spec.clone(), self.account.clone(), replicas, index) };
-        if let Some(runtime) = Arc::get_mut(&mut named.runtime) {
-            runtime.pool = Arc::clone(&self.runtime.pool);
-        }
-        named
+        let pool = Arc::clone(&self.runtime.pool);
+        Self { model, ..Self::new(self.spec.clone(), self.account.clone(), pool, replicas, index) }
     }
 
     /// Whether `spec` is unchanged, so that the instance can be kept as it is.
@@ -135,7 +134,7 @@ impl UpstreamInstance {
             Some(Some(AdapterState::Failed { .. }) | None) => return Ok(None),
         }
         let state = self.runtime.state.lock();
-        if let Some(until) = state.rate_limited_until(now) {
+        if let Some(until) = state.rate_limited_until(request.call.input, now) {
             return Err(KeyBlock { until, reason: KeyBlockReason::RateLimited });
         }
         let offer = match request.call.stream && !state.admits_stream() {
@@ -181,11 +180,7 @@ impl UpstreamInstance {
     }
 
     pub(crate) fn is_in_service(&self) -> bool {
-        self.runtime
-            .replicas
-            .lock()
-            .breaker(self.index())
-            .is_some_and(|breaker| breaker.tripped().is_none() && !breaker.is_latched())
+        self.runtime.replicas.lock().breaker(self.index()).is_some_and(|breaker| breaker.is_closed())
     }
 
     pub(crate) fn index(&self) -> usize {
@@ -236,17 +231,17 @@ impl UpstreamInstance {
         let Some(account) = &self.account else { return Some((ticket, None)) };
         let (excluded, _full) =
             self.shares.excluded_keys(limits, request, request.tried.keys_of(&self.spec.name), now);
-        let key = account.acquire(request.key_request(&self.model), &excluded, now, jitter(now));
+        let key = account.acquire(request.key_request(&self.model), &excluded, now);
         if let Some(ticket) = ticket.as_mut().filter(|_| key.is_none()) {
             let mut state = self.runtime.state.lock();
             state.refund(ticket);
             state.end_stream(ticket);
-            state.end(HealthSignal::Unknown, now);
+            state.end(HealthSignal::Unknown, request.call.input, now);
         }
         Some((ticket, Some(key?)))
     }
 
-    pub(super) fn connections(&self) -> &Lock<ConnectionPool> {
+    pub(super) fn connections(&self) -> &Arc<Lock<ConnectionPool>> {
         &self.runtime.pool
     }
 

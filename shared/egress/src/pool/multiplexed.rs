@@ -1,4 +1,4 @@
-//! The HTTP/2 connections of one instance. A call takes a free stream, or waits for a connection that is being opened
+//! The HTTP/2 connections to one server. A call takes a free stream, or waits for a connection that is being opened
 //! and has room for it, or opens another.
 
 use std::time::Duration;
@@ -8,13 +8,13 @@ use tokio::sync::watch;
 
 use crate::transport::http2::{Http2Connection, Http2Stream};
 
-/// Maximum connections per instance. When all are full, calls wait for a stream of the least loaded one.
+/// Maximum connections per server. When all are full, calls wait for a stream of the least loaded one.
 const MAX_CONNECTIONS: usize = 128;
 
 /// A server is distant if connecting to it takes this long.
 const DISTANT_CONNECT_TIME: Duration = Duration::from_millis(50);
 
-/// The HTTP/2 connections of an instance: the one with large windows, then the others from the oldest.
+/// The HTTP/2 connections to a server: the one with large windows, then the others from the oldest.
 #[derive(Default)]
 pub(super) struct MultiplexedPool {
     connections: Vec<Http2Connection>,

@@ -131,13 +131,12 @@ impl ProviderAccount {
         call: KeyRequest<'_>,
         tried: &[Name],
         now: Mono,
-        random: u64,
     ) -> Option<KeyPermit> {
         let mut state = self.shared.state.lock();
-        let ticket = state.acquire(call, tried, now, random)?;
+        let ticket = state.acquire(call, tried, now)?;
         let Some(key) = self.keys.iter().find(|key| key.settings.name == *ticket.name()) else {
             // The account was reconfigured concurrently. A retry on the current version finds the key.
-            state.end(&ticket, HealthSignal::Unknown, now, random);
+            state.end(&ticket, HealthSignal::Unknown, now, 0);
             return None;
         };
         Some(KeyPermit { account: Arc::clone(self), credential: key.credential.clone(), ticket })
@@ -216,8 +215,8 @@ impl KeyPermit {
         metrics.cooldowns(&self.account.name, self.name(), why);
     }
 
-    pub(crate) fn record_response(&self) {
-        self.account.shared.state.lock().record_response(&self.ticket);
+    pub(crate) fn record_response(&self, now: Mono) {
+        self.account.shared.state.lock().record_response(&self.ticket, now);
     }
 
     pub(crate) fn settle(&mut self, usage: Usage) {
@@ -241,6 +240,9 @@ impl KeyPermit {
         self.count_cooldown(cooldown, &shared.options.keys);
         shared.options.keys.record_call(provider, key, result(health));
         match cooldown {
+            Some(CooldownCause::Suspended) if matches!(health, HealthSignal::AccountLimited(_)) => {
+                tracing::warn!(%provider, %key, "the account of an API key has no credit; suspending the key");
+            }
             Some(CooldownCause::Suspended) => {
                 tracing::warn!(%provider, %key, "the provider rejected an API key; suspending the key");
             }

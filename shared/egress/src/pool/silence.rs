@@ -1,7 +1,6 @@
 //! Finds a replica that hangs, and reports one that is slow.
 //!
-//! An overdue call causes a probe. While that is unanswered, or the [`SilenceDetector`] is suspicious, new calls prefer
-//! other replicas. A full server looks the same, so more is needed to eject the replica and move its calls: it reports
+//! While the [`SilenceDetector`] has a verdict, new calls prefer other replicas. A full server looks the same, so more is needed to eject the replica and move its calls: it reports
 //! sleep, its metrics show no work, or its process has stopped.
 
 use std::future::pending;
@@ -12,12 +11,13 @@ use base::{Mono, Tokens, Usage};
 use runtime::{Host, Lock};
 use tokio::sync::Notify;
 use upstream::{
-    CallWork, EngineActivity, SilenceDetector, SilenceTicket, SlowdownDetector, Suspicion, TripReason,
+    CallWork, EngineActivity, QueuePlace, SilenceDetector, SilenceTicket, SlowdownDetector, TripReason,
     VERDICT_SILENCE, WaitOutcome,
 };
 use wire::call::{CallHead, ServeAt};
 use wire::regions::ReplicaDelay;
 
+use crate::Payload;
 use crate::pool::EgressState;
 use crate::pool::instance::{UpstreamInstance, jitter};
 
@@ -26,8 +26,8 @@ use crate::pool::instance::{UpstreamInstance, jitter};
 pub(super) struct ReplicaSilence {
     /// No other lock is taken under it.
     state: Lock<SilenceState>,
-    /// Wakes the calls that have no content yet.
-    verdict: Notify,
+    /// Wakes the calls that have no content yet, after the replica's ejection or for its backlog.
+    pub(super) waiting: Notify,
 }
 
 /// The mutable part of a [`ReplicaSilence`].
@@ -36,8 +36,6 @@ struct SilenceState {
     detector: SilenceDetector,
     slowdown: SlowdownDetector,
     activity: EngineActivity,
-    /// The start of the first probe since the last answer.
-    probed: Option<Mono>,
     /// Since when the server has not even answered `/v1/models`.
     stopped: Option<Mono>,
 }
@@ -46,40 +44,42 @@ struct SilenceState {
 pub(crate) struct ContentWait<'a> {
     host: &'a Host,
     instance: &'a UpstreamInstance,
-    call: &'a CallHead,
     ticket: Option<SilenceTicket>,
     outcome: WaitOutcome,
 }
 
+/// The reason why a call leaves a replica before its first content.
+pub(crate) enum Interruption {
+    Hung,
+    /// It has not started, and should wait at the gateway instead.
+    Recalled,
+}
+
 impl<'a> ContentWait<'a> {
-    pub(crate) fn begin(
-        host: &'a Host,
-        instance: &'a UpstreamInstance,
-        call: &'a CallHead,
-        now: Mono,
-    ) -> Self {
+    pub(crate) fn begin(host: &'a Host, instance: &'a UpstreamInstance, call: &CallHead, now: Mono) -> Self {
         let ticket = is_watched(call).then(|| {
-            // A probe settles a doubt at no cost, so no time is assumed for the output.
-            let max_output = instance.has_probe().then_some(Tokens(0));
             let reasons = instance.spec.profile.traits.reasons_by_default == Some(true);
-            let work = CallWork::new(call.responds_early(), call.input, max_output, reasons);
+            let work = CallWork::new(call.responds_early(), call.input, reasons);
             instance.silence().state.lock().detector.begin(&call.tenant, work, now)
         });
-        Self { host, instance, call, ticket, outcome: WaitOutcome::Abandoned }
+        Self { host, instance, ticket, outcome: WaitOutcome::Abandoned }
     }
 
-    /// Waits until the call should leave the replica: after a verdict, or as a trial that `can_move` and has failed.
-    pub(crate) async fn until_hung(&self, can_move: impl Fn() -> bool) {
-        let Some(ticket) = &self.ticket else { return pending().await };
-        let verdict = &self.instance.silence().verdict;
-        if let Some(deadline) = ticket.trial_deadline() {
-            let wait = self.host.timeout(deadline.since(self.host.now()), verdict.notified());
-            let is_suspect = || self.instance.suspicion(self.call, self.host.now()) != Suspicion::None;
-            if Box::pin(wait).await.is_ok() || (!self.instance.has_probe() && is_suspect() && can_move()) {
-                return;
+    /// Waits until the call should leave the replica. Only one that has a `place` in the server's queue can be recalled.
+    pub(crate) async fn interruption(&self, place: Option<&QueuePlace>, body: &Payload) -> Interruption {
+        if self.ticket.is_none() {
+            return pending().await;
+        }
+        loop {
+            self.instance.silence().waiting.notified().await;
+            if !self.instance.is_in_service() {
+                return Interruption::Hung;
+            }
+            let place = place.filter(|_| !body.is_consumed());
+            if place.is_some_and(|place| self.instance.balancer().lock().recall(place, self.host.now())) {
+                return Interruption::Recalled;
             }
         }
-        verdict.notified().await;
     }
 
     pub(crate) fn end(mut self, outcome: WaitOutcome) {
@@ -100,7 +100,7 @@ impl Drop for ContentWait<'_> {
 
 impl SilenceState {
     const fn clear(&mut self) {
-        (self.probed, self.stopped) = (None, None);
+        self.stopped = None;
         self.activity.record_answer();
     }
 }
@@ -118,12 +118,7 @@ impl UpstreamInstance {
     fn delay(&self, now: Mono) -> Option<ReplicaDelay> {
         // A slow replica is silent between its answers.
         let is_long = |silence: &Duration| *silence >= VERDICT_SILENCE / 2;
-        let silence = if self.has_probe() {
-            self.probe_delay(now)
-        } else {
-            self.silence().state.lock().detector.silence(now)
-        };
-        let silence = silence.filter(is_long);
+        let silence = self.silence().state.lock().detector.silence(now).filter(is_long);
         let slowdown = self.silence().state.lock().slowdown.verdict(now);
         let delay = silence.or_else(|| slowdown.filter(|_| !self.loads_on_demand()))?;
         Some(ReplicaDelay {
@@ -149,47 +144,40 @@ impl UpstreamInstance {
         Duration::from_millis(self.spec.serving.slow_ms.into())
     }
 
-    /// The advice for a new call. No client's call tests a replica whose probe is late.
-    pub(super) fn suspicion(&self, call: &CallHead, now: Mono) -> Suspicion {
-        if self.probe_delay(now).is_some() {
-            return Suspicion::Avoid;
-        }
-        let state = self.silence().state.lock();
-        if state.activity.is_asleep() {
-            Suspicion::Avoid
-        } else {
-            state.detector.suspicion(&call.tenant, now)
-        }
-    }
-
-    pub(super) fn record_diverted(&self) {
-        self.silence().state.lock().detector.record_diverted();
+    /// Whether a new call should prefer other replicas.
+    pub(super) fn is_silent(&self, call: &CallHead, now: Mono) -> bool {
+        let mut state = self.silence().state.lock();
+        state.activity.is_asleep() || state.detector.is_avoided_by(&call.tenant, now)
     }
 
     /// For how long probes have been unanswered, if that exceeds `slow_ms`.
     pub(super) fn probe_delay(&self, now: Mono) -> Option<Duration> {
-        let delay = now.since(self.silence().state.lock().probed?);
+        let delay = now.since(self.silence().state.lock().detector.probed()?);
         (delay > self.slow_limit() && self.has_probe()).then_some(delay)
     }
 
-    /// Whether silence calls for a probe, although the replica may be busy.
-    pub(super) fn needs_probe(&self, now: Mono) -> bool {
-        let state = self.silence().state.lock();
-        state.probed.is_some() || state.detector.has_overdue_call(now)
+    /// Returns whether silence calls for a probe, although the replica may be busy.
+    pub(super) fn take_silence_probe(&self, now: Mono) -> bool {
+        self.silence().state.lock().detector.take_probe(Duration::ZERO, now).is_some()
     }
 
-    pub(super) fn begin_probe(&self, now: Mono) {
-        self.silence().state.lock().probed.get_or_insert(now);
-    }
-
-    pub(super) fn end_probe(&self, outcome: WaitOutcome) {
+    /// Registers a probe. It is a call too, so that an idle replica can fall silent.
+    pub(super) fn begin_probe(&self, call: &CallHead, now: Mono) -> SilenceTicket {
         let mut state = self.silence().state.lock();
+        let ticket = state.detector.begin(&call.tenant, CallWork::new(false, call.input, true), now);
+        state.detector.begin_probe(now, self.slow_limit(), now);
+        ticket
+    }
+
+    pub(super) fn end_probe(&self, ticket: SilenceTicket, outcome: WaitOutcome, now: Mono) {
+        let mut state = self.silence().state.lock();
+        state.detector.end(ticket, outcome, now);
         match outcome {
-            WaitOutcome::Answered => {
-                state.detector.record_answer();
-                state.clear();
+            WaitOutcome::Answered => state.clear(),
+            WaitOutcome::Failed => {
+                state.detector.end_probe(outcome, now);
+                state.stopped = None;
             }
-            WaitOutcome::Failed => (state.probed, state.stopped) = (None, None),
             WaitOutcome::Abandoned => {}
         }
     }
@@ -199,7 +187,8 @@ impl UpstreamInstance {
         let mut state = self.silence().state.lock();
         state.activity.observe(page, calls, now);
         let is_asleep = state.activity.is_asleep();
-        let is_stuck = state.probed.is_some_and(|since| state.activity.idle_after(since) >= VERDICT_SILENCE);
+        let is_stuck =
+            state.detector.probed().is_some_and(|since| state.activity.idle_after(since) >= VERDICT_SILENCE);
         drop(state);
         if is_asleep {
             self.eject_and_move_calls(TripReason::Asleep, now);
@@ -210,12 +199,12 @@ impl UpstreamInstance {
 
     fn eject_and_move_calls(&self, reason: TripReason, now: Mono) {
         if let Some(breaker) = self.balancer().lock().breaker(self.index())
-            && (breaker.traffic_share(now) > 0.0 || breaker.is_open_for_slowness())
+            && (breaker.is_closed() || breaker.is_open_for_slowness())
         {
             breaker.open(reason, now, jitter(now));
             tracing::warn!(upstream = %self.spec.name, model = %self.spec.model, why = reason.as_str(), "circuit breaker opened");
         }
-        self.silence().verdict.notify_waiters();
+        self.silence().waiting.notify_waiters();
     }
 }
 
@@ -224,29 +213,21 @@ impl EgressState {
     /// `/v1/models` under any load are judged.
     pub(super) async fn check_process(self: &Arc<Self>, member: &UpstreamInstance) {
         let asked = self.host.now();
-        if member.probe_delay(asked).is_none() || !member.server().lock().answers_while_busy {
+        let answers_while_busy = member.engine().is_some() || member.server().lock().answers_while_busy;
+        if member.probe_delay(asked).is_none() || !answers_while_busy {
             return;
         }
         let listed = self.list_models(&member.spec).await;
         let now = self.host.now();
         let mut state = member.silence().state.lock();
-        let is_stopped = state.probed.is_some() && listed.is_err_and(|error| error.status.is_none());
+        let is_stopped =
+            state.detector.probed().is_some() && listed.is_err_and(|error| error.status.is_none());
         state.stopped = is_stopped.then(|| state.stopped.unwrap_or(asked));
         let is_verdict = state.stopped.is_some_and(|since| now >= since + VERDICT_SILENCE);
         drop(state);
         if is_verdict {
             member.eject_and_move_calls(TripReason::Hung, now);
         }
-    }
-
-    /// Whether another replica than `instance` could serve `call`.
-    pub(crate) fn has_other_replica(&self, instance: &Arc<UpstreamInstance>, call: &CallHead) -> bool {
-        let tried = super::TriedTargets { instances: vec![Arc::clone(instance)], ..Default::default() };
-        let request = super::SlotRequest::new(call, &tried);
-        let now = self.host.now();
-        self.groups.load().get(&call.model).iter().flat_map(|group| &group.instances).any(|other| {
-            request.may_use(other) && other.is_in_service() && other.suspicion(call, now) == Suspicion::None
-        })
     }
 }
 

@@ -75,6 +75,7 @@ impl<'a> SlotRequest<'a> {
             model,
             tenant: &self.call.tenant,
             tokens: self.call.tokens,
+            input: self.call.input,
             stream: self.call.stream,
             preferred: &self.call.keys.preferred,
             is_batch_line: self.call.batch_line.is_some(),
@@ -170,6 +171,14 @@ impl EgressState {
         until: Mono,
     ) -> SlotResult {
         let Some(queue) = self.queue(&call.model) else { return SlotResult::None };
+        if queue.is_full_for(&call.tenant) {
+            let groups = self.groups.load();
+            groups
+                .get(&call.model)
+                .iter()
+                .for_each(|group| group.replicas.lock().remove_lapsed_limits(self.host.now()));
+            self.dispatch_queue(&queue);
+        }
         let tenant = call.tenant.clone();
         let weight = call.weight;
         let priority = call.priority;

@@ -194,6 +194,13 @@ impl Origin {
         (self.tls, self.port) == (other.tls, other.port) && self.host.eq_ignore_ascii_case(&other.host)
     }
 
+    /// Whether a connection to one serves the other, because they differ at most in their paths.
+    pub(crate) fn shares_connections(&self, other: &Self) -> bool {
+        self.is_same_server(other)
+            && (self.transport, self.dial, &self.proxy, &self.networks)
+                == (other.transport, other.dial, &other.proxy, &other.networks)
+    }
+
     pub(crate) const fn host_header(&self) -> &HeaderValue {
         &self.host_header
     }

@@ -1,4 +1,4 @@
-//! Tells a server that refuses its excess from one that refuses everything, and raises the limit between refusals.
+//! Tells a server that refuses its excess from one that refuses everything.
 
 use std::time::Duration;
 
@@ -13,8 +13,6 @@ const COUNT_LAG: Duration = Duration::from_millis(600);
 /// The bounds of the pause after repeated refusals, which is as long as they have lasted.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
-/// The limit rises by one after this many successes at it, so about one call in four is refused and sent again.
-const SUCCESSES_PER_STEP: u32 = 3;
 
 /// A call that a server refused as overloaded.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,12 +32,10 @@ pub(super) struct RefusalTracker {
     /// The calls refused since the last success, and the time of the first.
     refusals: u32,
     since: Mono,
-    /// The successes at the limit since the last refusal.
-    successes: u32,
     /// The load at which the last successful call started.
     accepted_calls: u32,
     /// A success ends the pause early, because it frees a slot.
-    paused_until: Mono,
+    pub(super) paused_until: Mono,
 }
 
 impl RefusalTracker {
@@ -55,6 +51,11 @@ impl RefusalTracker {
         self.refusals >= REPEATED
     }
 
+    /// Whether the server has not just taken as many calls, as a cluster does of which only one worker is full.
+    pub(super) const fn exceeds_accepted(&self, refusal: Refusal) -> bool {
+        refusal.ahead >= self.accepted_calls
+    }
+
     /// Returns whether other calls explain the refusal.
     pub(super) fn on_refusal(&mut self, refusal: Refusal, has_limit: bool, now: Mono) -> bool {
         let Refusal { ahead, others, wait, is_repeat } = refusal;
@@ -66,7 +67,6 @@ impl RefusalTracker {
             self.since = now;
         }
         self.refusals = self.refusals.saturating_add((!is_repeat).into()).max(1);
-        self.successes = 0;
         let lasted = now.since(self.since);
         let is_busy = ahead > 0 || ((others > 0 || has_limit) && lasted < COUNT_LAG);
         let backoff = self.is_repeated().then(|| lasted.clamp(MIN_PAUSE, MAX_PAUSE));
@@ -76,15 +76,8 @@ impl RefusalTracker {
         is_busy
     }
 
-    /// Records the success of a call that started as one of `calls`. Returns the limit if that raises it.
-    pub(super) fn on_success(&mut self, calls: u32, limit: Option<u32>) -> Option<u32> {
-        self.refusals = 0;
-        self.accepted_calls = calls;
-        self.paused_until = Mono::ZERO;
-        let limit = limit.filter(|limit| calls > limit / 2)?;
-        self.successes = self.successes.saturating_add(1);
-        // After several steps without a refusal the server has grown, and the limit doubles with each round of calls.
-        (self.successes.is_multiple_of(SUCCESSES_PER_STEP) || self.successes > 4 * SUCCESSES_PER_STEP)
-            .then(|| limit.saturating_add(1))
+    /// Records the success of a call that started as one of `calls`.
+    pub(super) const fn on_success(&mut self, calls: u32) {
+        (self.refusals, self.accepted_calls, self.paused_until) = (0, calls, Mono::ZERO);
     }
 }

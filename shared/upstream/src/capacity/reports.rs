@@ -38,10 +38,9 @@ impl ReportCoverage {
 struct Report {
     at: Mono,
     running: u32,
+    waiting: u32,
     /// Whether more calls waited than a limit's headroom explains.
     has_queue: bool,
-    /// Whether the server ran all that the limit allowed.
-    ran_all: bool,
 }
 
 impl ReportTracker {
@@ -69,21 +68,19 @@ impl ReportTracker {
         };
         let running = reported.saturating_sub(waiting);
         let has_queue = running > 0 && reported > limit_for(running);
-        let ran_all = limit.is_some_and(|limit| running >= limit);
         let last = self.last.filter(|_| self.is_current(now));
-        self.last = Some(Report { at: now, running, has_queue, ran_all });
-        // While a server starts the calls of a burst, it has both a queue and free slots.
-        if let Some(last) =
-            last.filter(|last| has_queue && last.has_queue && running - running / 16 <= last.running)
-        {
+        self.last = Some(Report { at: now, running, waiting, has_queue });
+        // While a server starts the calls of a burst, it has both free slots and a queue, but one that shrinks.
+        let stands = |last: &Report| waiting > last.waiting || running - running / 16 <= last.running;
+        if let Some(last) = last.filter(|last| has_queue && last.has_queue && stands(last)) {
             return Some(limit_for(running.max(last.running)));
         }
-        let limit = limit.filter(|limit| calls.max(reported) >= *limit)?;
-        Some(match waiting {
-            0 if ran_all && last.is_some_and(|last| last.ran_all) => UNLIMITED,
-            0 if ran_all => limit.saturating_mul(2),
-            0 => limit.saturating_add(limit.div_ceil(8)),
-            _ => limit.max(limit_for(running)),
-        })
+        let limit = limit?;
+        match waiting {
+            0 if running >= limit || calls <= limit / 2 => Some(UNLIMITED),
+            _ if calls.max(reported) < limit => None,
+            0 => Some(limit.saturating_add(limit.div_ceil(8))),
+            _ => Some(limit.max(limit_for(running))),
+        }
     }
 }

@@ -74,6 +74,44 @@ fn the_limit_follows_a_capacity_that_changes() {
 }
 
 #[test]
+fn a_server_that_has_grown_gets_all_calls_within_ten_seconds() {
+    for later_slowdown in [1.0, 5.0, 30.0] {
+        let setup = Setup { slots: [4, 1_000], clients: 100, rate: 48.0, later_slowdown, ..SMALL };
+        check(setup, |setup, outcome| outcome.last_held < setup.seconds / 3.0 + 10.0);
+    }
+}
+
+#[test]
+fn a_second_of_refusals_leaves_no_limit_behind() {
+    let at = |ms| Mono::ZERO + Duration::from_millis(ms);
+    let mut capacity = CapacityEstimator::default();
+    (0..5).for_each(|step| {
+        _ = capacity.on_refusal(Refusal { ahead: 10, others: 10, ..Refusal::default() }, at(step * 200))
+    });
+    assert_eq!(
+        [800, 1_800, 2_800, 3_800].map(|ms| capacity.limit(at(ms))),
+        [Some(10), Some(10), Some(20), None]
+    );
+}
+
+#[test]
+fn a_limit_gives_way_once_its_server_reports_room_and_begins_while_a_queue_grows() {
+    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
+    let mut capacity = CapacityEstimator::default();
+    let mut report = |second, running: u32, waiting| {
+        let load =
+            ServerLoad { calls: Some(running + waiting), waiting: Some(waiting), ..ServerLoad::default() };
+        capacity.on_report(load, running + waiting, at(second));
+        capacity.remove_lapsed(at(second));
+        capacity.limit(at(second))
+    };
+    // A burst that the server is starting, and then one that it cannot keep up with.
+    assert_eq!([report(0, 100, 300), report(1, 300, 100), report(2, 400, 0)], [None; 3]);
+    assert_eq!([report(3, 130, 140), report(4, 260, 280), report(5, 260, 30)], [None, Some(293), Some(293)]);
+    assert_eq!(report(6, 0, 0), None);
+}
+
+#[test]
 fn a_server_that_never_queues_is_not_throttled() {
     let wide = Setup { slots: [1_000, 1_000], ..LARGE };
     for setup in [
@@ -184,16 +222,21 @@ fn an_edge_learns_from_other_edges_calls_but_sets_a_first_limit_only_after_its_o
     };
     let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
     let mut capacity = CapacityEstimator::default();
-    (1..=18).for_each(|calls| capacity.on_remote_success(sample(calls), at(5)));
-    assert_eq!(capacity.limit(at(5)), None);
-    capacity.on_success(sample(19), at(5));
+    (1..=18).for_each(|calls| capacity.on_remote_success(sample(calls), at(4)));
+    assert!(!capacity.is_probe_due(18, at(4)));
+    capacity.on_success(sample(19), at(4));
+    assert!(capacity.is_probe_due(19, at(4)) && capacity.limit(at(4)).is_none());
+    capacity.on_success(sample(20), at(5));
     let limit = capacity.limit(at(5)).unwrap();
     assert!((5..=7).contains(&limit), "{limit}");
 
     // The server gets more slots. The edge that set the limit raises it without a call of its own.
     let prompt = TimingSample::new(limit, None, Duration::from_secs(1), Tokens(6), Tokens(5));
-    (10..30).for_each(|second| capacity.on_remote_success(prompt, at(second)));
-    assert_eq!(capacity.limit(at(30)), Some(2 * limit));
+    for second in 6..18 {
+        capacity.tick(limit, at(second));
+        capacity.on_remote_success(prompt, at(second));
+    }
+    assert_eq!(capacity.limit(at(18)), Some(4 * limit));
 }
 
 #[test]
@@ -216,9 +259,9 @@ fn edges_adopt_the_newest_limit_until_it_expires() {
         (0..2).for_each(|second| edge.on_report(load, 20, at(start + second)));
         edge
     });
-    assert_eq!((older.slots(at(7)), newer.slots(at(7))), (Some(4), Some(8)));
-    older.announcements(at(7)).for_each(|limit| newer.adopt(limit, at(7)));
-    newer.announcements(at(7)).for_each(|limit| older.adopt(limit, at(7)));
-    assert_eq!((older.limit(at(605)), newer.limit(at(605))), (Some(10), Some(10)));
-    assert_eq!((older.announcements(at(7)).count(), older.limit(at(606))), (0, None));
+    assert_eq!((older.slots(at(6)), newer.slots(at(6))), (Some(4), Some(8)));
+    newer.adopt(LearnedLimit { ttl_ms: 1_000, ..older.announcement(at(6)).unwrap() }, at(6));
+    older.adopt(newer.announcement(at(6)).unwrap(), at(6));
+    assert_eq!((older.limit(at(10)), newer.limit(at(10))), (Some(10), Some(10)));
+    assert_eq!((older.announcement(at(7)), older.limit(at(11)), older.limit(at(12))), (None, Some(20), None));
 }

@@ -2,16 +2,25 @@
 
 use std::time::Duration;
 
-use base::{ModelName, Mono};
+use base::{ModelName, Mono, Tokens};
 
-use super::denials::Denials;
 use super::models::{KeyModelState, ModelStates, QuotaWindow};
 use super::{
-    CooldownCause, CredentialState, KeyBlock, KeyBlockReason, KeyModelStatus, KeyRequest, KeySettings,
-    KeyStatus, KeyTicket, MAX_QUOTA_WAIT, Pause,
+    CooldownCause, KeyBlock, KeyBlockReason, KeyModelStatus, KeyRequest, KeySettings, KeyStatus, KeyTicket,
+    MAX_QUOTA_WAIT,
 };
 use crate::limits::{ReplenishedAt, UpstreamRates};
-use crate::{HealthSignal, ProviderQuota};
+use crate::pauses::{RateLimitResponse, RatePauses};
+use crate::{CircuitBreaker, HealthSignal, ProviderQuota, TripReason};
+
+/// Upper bound on a cooldown requested by `Retry-After`.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
+/// Another node's report must extend a running pause by more than this. A smaller difference is the report's transit time.
+const MIN_EXTENSION: Duration = Duration::from_secs(1);
+/// The time between two calls that test a suspended key, unless the first has ended.
+const TEST_INTERVAL: Duration = Duration::from_secs(10);
+/// The input whose pause covers all calls.
+const ANY_INPUT: Tokens = Tokens(0);
 
 /// One provider key in a key pool, with its settings, rate limits and health.
 #[derive(Clone, Debug)]
@@ -29,11 +38,11 @@ pub(super) struct PooledKey {
 }
 
 /// The observed health of a key's credential.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct KeyHealth {
     /// The pause of all models.
-    pause: Pause,
-    state: CredentialState,
+    pauses: RatePauses,
+    credential: CircuitBreaker,
     /// Whether a model was suspended since the key last served a call.
     model_denied: bool,
     models: ModelStates,
@@ -47,17 +56,6 @@ pub(super) enum KeyReadiness {
     Blocked(KeyBlock),
 }
 
-/// The outcome of a call, with its context.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct CallEnd<'a> {
-    pub(super) ticket: &'a KeyTicket,
-    pub(super) health: HealthSignal,
-    pub(super) now: Mono,
-    pub(super) random: u64,
-    /// The serial number of the latest call on any key.
-    pub(super) last_serial: u64,
-}
-
 impl PooledKey {
     pub(super) fn new(settings: &KeySettings, created_serial: u64) -> Self {
         let rates = UpstreamRates::new(&settings.limits);
@@ -68,12 +66,12 @@ impl PooledKey {
             outstanding: 0,
             streams: 0,
             created_serial,
-            known: KeyHealth::new(),
+            known: KeyHealth::default(),
         }
     }
 
     pub(super) fn with_settings(&self, settings: &KeySettings, is_new: bool, now: Mono) -> Self {
-        let known = if is_new { KeyHealth::new() } else { self.known.clone() };
+        let known = if is_new { KeyHealth::default() } else { self.known.clone() };
         let rates = self.rates.with_limits(&settings.limits, now);
         Self { settings: settings.clone(), current_weight: 0, rates, known, ..self.clone() }
     }
@@ -81,17 +79,19 @@ impl PooledKey {
     pub(super) fn readiness(&self, call: KeyRequest<'_>, now: Mono) -> KeyReadiness {
         let known = &self.known;
         let model_state = known.models.get(call.model);
-        let due = |until: &Mono| *until > now;
-        let refused =
-            [known.state.suspended(), model_state.and_then(|model_state| model_state.state.suspended())];
         let exhausted = model_state.and_then(|model_state| model_state.exhausted_until(call.tokens, now));
         let soon = exhausted.filter(|until| until.since(now) <= MAX_QUOTA_WAIT);
-        let paused = model_state.map(|model_state| model_state.pause.until);
-        let rate_limited = [Some(known.pause.until), paused, exhausted.filter(|_until| soon.is_none())];
-        let suspended = refused.into_iter().flatten().filter(due).max();
+        let paused = model_state.and_then(|model_state| model_state.pauses.blocks_until(call.input, now));
+        let denied = model_state.map(|model_state| &model_state.denials.all);
+        let lacks_credit = known.credential.tripped() == Some(TripReason::NoCredit);
         let blocked = [
-            (suspended, KeyBlockReason::Suspended),
-            (rate_limited.into_iter().flatten().filter(due).max(), KeyBlockReason::RateLimited),
+            (
+                known.credential.blocks_until(now),
+                if lacks_credit { KeyBlockReason::NoCredit } else { KeyBlockReason::Suspended },
+            ),
+            (denied.and_then(|breaker| breaker.blocks_until(now)), KeyBlockReason::Suspended),
+            (known.pauses.blocks_until(call.input, now).max(paused), KeyBlockReason::RateLimited),
+            (exhausted.filter(|_until| soon.is_none()), KeyBlockReason::RateLimited),
         ];
         let blocked =
             blocked.into_iter().filter_map(|(until, reason)| Some(KeyBlock { until: until?, reason }));
@@ -111,7 +111,7 @@ impl PooledKey {
         let ready_at = [self.rates.ready_at(call.tokens, now), soon].into_iter().flatten().max();
         match ready_at {
             Some(until) => KeyReadiness::Wait(Some(until)),
-            None if known.state == CredentialState::Accepted && !known.models.is_denied(call.model) => {
+            None if known.credential.is_closed() && denied.is_none_or(CircuitBreaker::is_closed) => {
                 KeyReadiness::Serve
             }
             None => KeyReadiness::Probe,
@@ -127,7 +127,10 @@ impl PooledKey {
 
     /// Whether the key recently refused the model to the call's tenant.
     pub(super) fn is_avoided(&self, call: KeyRequest<'_>, now: Mono) -> bool {
-        self.known.models.get(call.model).is_some_and(|state| state.denials.is_avoided_by(call.tenant, now))
+        self.known
+            .models
+            .get(call.model)
+            .is_some_and(|state| state.denials.blocks_until(call.tenant, now).is_some())
     }
 
     /// When the configured rates admit a call of `tokens`, or `None` if they do now.
@@ -137,32 +140,33 @@ impl PooledKey {
 
     /// The ends of the running pauses, by model; `None` stands for all models.
     pub(super) fn pauses(&self, now: Mono) -> impl Iterator<Item = (Option<&ModelName>, Mono)> {
-        let of_models = self.known.models.iter().map(|(model, state)| (Some(model), state.pause.until));
-        of_models.chain([(None, self.known.pause.until)]).filter(move |(_model, until)| *until > now)
+        let of_models = self.known.models.iter().map(|(model, state)| (Some(model), &state.pauses));
+        let all = of_models.chain([(None, &self.known.pauses)]);
+        all.filter_map(move |(model, pauses)| Some((model, pauses.blocks_until(ANY_INPUT, now)?)))
     }
 
     /// Adopts another node's pause. Returns whether it was news.
     pub(super) fn adopt_pause(&mut self, model: Option<&ModelName>, wait: Duration, now: Mono) -> bool {
-        let Some(model) = model else { return self.known.pause.adopt(wait, now) };
+        let known = self.pauses(now).find(|(known, _until)| *known == model);
         let is_news =
-            self.known.models.get_or_insert(model, now).is_some_and(|state| state.pause.adopt(wait, now));
-        self.known.widen_pause(model);
+            now + wait.min(MAX_RETRY_AFTER) > known.map_or(now, |(_model, until)| until + MIN_EXTENSION);
+        if is_news {
+            self.known.pause(
+                model,
+                RateLimitResponse { input: ANY_INPUT, began: now, wait: Some(wait) },
+                now,
+                0,
+            );
+        }
         is_news
     }
 
-    /// Charges call `serial` to the key. Returns when its tokens are replenished.
-    pub(super) fn acquire(
-        &mut self,
-        serial: u64,
-        call: KeyRequest<'_>,
-        now: Mono,
-        random: u64,
-    ) -> ReplenishedAt {
+    /// Charges a call to the key. Returns when its tokens are replenished.
+    pub(super) fn acquire(&mut self, call: KeyRequest<'_>, now: Mono) -> ReplenishedAt {
         self.streams = self.streams.saturating_add(call.stream.into());
         self.outstanding = self.outstanding.saturating_add(1);
-        let known = &mut self.known;
-        known.state = known.state.on_call_start(serial, now, random);
-        known.models.change(call.model, |state| state.on_call_start(serial, now, random));
+        self.known.credential.take_probe(TEST_INTERVAL, now);
+        self.known.models.get_mut(call.model).into_iter().for_each(|state| state.denials.begin(now));
         self.rates.take(call.tokens, now)
     }
 
@@ -185,23 +189,24 @@ impl PooledKey {
     }
 
     /// Records that the response to the ticket's call started.
-    pub(super) fn record_response(&mut self, ticket: &KeyTicket) {
-        self.known.record_success(ticket);
-        self.known.state = self.known.state.on_response(ticket.serial);
-        self.known.models.change(&ticket.model, |state| state.on_response(ticket.serial));
+    pub(super) fn record_response(&mut self, ticket: &KeyTicket, now: Mono) {
+        self.known.end(ticket, HealthSignal::Good, now, 0);
     }
 
     /// Releases a slot. Returns the cause if this starts a cooldown.
-    pub(super) fn end(&mut self, end: CallEnd<'_>) -> Option<CooldownCause> {
+    pub(super) fn end(
+        &mut self,
+        ticket: &KeyTicket,
+        health: HealthSignal,
+        now: Mono,
+        random: u64,
+    ) -> Option<CooldownCause> {
         self.outstanding = self.outstanding.saturating_sub(1);
-        self.streams = self.streams.saturating_sub(end.ticket.stream.into());
-        let model = &end.ticket.model;
-        let now = end.now;
-        let before = self.known.cooldowns(model);
-        self.known.end(end);
-        let after = self.known.cooldowns(model).into_iter().zip(before);
-        let mut begun = after.filter(|((_why, until), (_, was))| until > was && *until > now);
-        begun.next().map(|((why, _until), _was)| why)
+        self.streams = self.streams.saturating_sub(ticket.stream.into());
+        let before = self.known.cooldowns(ticket, now);
+        self.known.end(ticket, health, now, random);
+        let mut after = self.known.cooldowns(ticket, now).into_iter().zip(before);
+        after.find(|((_why, until), (_, was))| until > was).map(|((why, _until), _was)| why)
     }
 
     pub(super) fn status(&self, now: Mono) -> KeyStatus {
@@ -209,10 +214,10 @@ impl PooledKey {
             |quota: Option<QuotaWindow>| quota.filter(|quota| quota.until > now).map(|quota| quota.remaining);
         let of_model = |(model, model_state): (&ModelName, &KeyModelState)| KeyModelStatus {
             model: model.clone(),
-            suspended: model_state.state.suspended(),
+            suspended: model_state.denials.all.next_probe(),
             exhausted: model_state
                 .exhausted_until(0, now)
-                .max(Some(model_state.pause.until).filter(|until| *until > now)),
+                .max(model_state.pauses.blocks_until(Tokens(u64::MAX), now)),
             requests: left(model_state.requests),
             tokens: left(model_state.tokens),
         };
@@ -221,93 +226,107 @@ impl PooledKey {
             name: self.settings.name.clone(),
             weight: self.settings.weight,
             outstanding: self.outstanding,
-            suspended: self.known.state.suspended(),
-            rate_limited: Some(self.known.pause.until).filter(|from| *from > now),
+            suspended: self.known.credential.next_probe(),
+            rate_limited: self.known.pauses.blocks_until(ANY_INPUT, now),
             models: models.filter(KeyModelStatus::has_data).collect(),
         }
     }
 }
 
 impl KeyHealth {
-    fn new() -> Self {
-        Self {
-            pause: Pause::default(),
-            state: CredentialState::Accepted,
-            model_denied: false,
-            models: ModelStates::default(),
-        }
-    }
-
-    /// The end time of each kind of cooldown, most severe first.
-    fn cooldowns(&self, model: &ModelName) -> [(CooldownCause, Mono); 4] {
-        let until = |state: CredentialState| state.suspended().unwrap_or(Mono::ZERO);
-        let model_state = self.models.get(model);
+    /// The end of each kind of cooldown of calls like the ticket's, most severe first.
+    fn cooldowns(&self, ticket: &KeyTicket, now: Mono) -> [(CooldownCause, Option<Mono>); 4] {
+        let model_state = self.models.get(&ticket.model);
         [
-            (CooldownCause::Suspended, until(self.state)),
-            (CooldownCause::SuspendedForModel, model_state.map_or(Mono::ZERO, |of| until(of.state))),
-            (CooldownCause::RateLimited, self.pause.until),
-            (CooldownCause::RateLimited, model_state.map_or(Mono::ZERO, |of| of.pause.until)),
+            (CooldownCause::Suspended, self.credential.blocks_until(now)),
+            (CooldownCause::SuspendedForModel, model_state.and_then(|of| of.denials.all.blocks_until(now))),
+            (CooldownCause::RateLimited, self.pauses.blocks_until(ticket.input, now)),
+            (
+                CooldownCause::RateLimited,
+                model_state.and_then(|of| of.pauses.blocks_until(ticket.input, now)),
+            ),
         ]
     }
 
-    fn record_success(&mut self, ticket: &KeyTicket) {
-        self.model_denied = false;
-        self.pause.record_success(ticket.serial);
-        if let Some(model_state) = self.models.get_mut(&ticket.model) {
-            model_state.pause.record_success(ticket.serial);
-            model_state.denials = Denials::default();
+    /// Pauses a model, or with `None` all. The whole key also pauses for as long as two models do.
+    fn pause(&mut self, model: Option<&ModelName>, response: RateLimitResponse, now: Mono, random: u64) {
+        let response =
+            RateLimitResponse { wait: response.wait.map(|wait| wait.min(MAX_RETRY_AFTER)), ..response };
+        let model_state = model.and_then(|model| self.models.get_or_insert(model, now));
+        model_state.map_or(&mut self.pauses, |of| &mut of.pauses).record_limit(response, now, random);
+        let mut ends: Vec<_> =
+            self.models.iter().filter_map(|(_model, of)| of.pauses.blocks_until(ANY_INPUT, now)).collect();
+        ends.sort_unstable();
+        if let [.., second, _last] = ends[..] {
+            let wait = Some(second.since(now));
+            self.pauses.record_limit(RateLimitResponse { input: ANY_INPUT, began: now, wait }, now, random);
         }
-    }
-
-    /// Pauses the whole key for as long as both `model` and another model are paused.
-    fn widen_pause(&mut self, model: &ModelName) {
-        let others = self.models.iter().filter(|(other, _state)| *other != model);
-        let other = others.map(|(_model, state)| state.pause.until).max();
-        let own = self.models.get(model).map(|state| state.pause.until);
-        self.pause.until = self.pause.until.max(own.min(other).unwrap_or(Mono::ZERO));
     }
 
     /// Records a refusal of the ticket's model. Returns whether it suspends the model for the first time in a row.
-    fn record_denial(&mut self, CallEnd { ticket, now, random, .. }: CallEnd<'_>) -> bool {
-        let Some(model_state) = self.models.get_or_insert(&ticket.model, now) else { return false };
-        // One tenant's refusal does not renew a suspension either, so it ends a probe.
-        model_state.state = model_state.state.on_response(ticket.serial);
-        if model_state.state != CredentialState::Accepted {
-            return false;
-        }
-        let Some(round) = model_state.denials.record(&ticket.tenant, now, random) else { return false };
-        model_state.state = CredentialState::suspension(round, now, random);
-        round == 0
+    fn record_denial(&mut self, ticket: &KeyTicket, now: Mono, random: u64) -> bool {
+        self.models.get_or_insert(&ticket.model, now).is_some_and(|KeyModelState { denials, .. }| {
+            let is_first = !denials.all.has_opened();
+            denials.record_failure(&ticket.tenant, (TripReason::Denied, 1), ticket.began, now, random)
+                && is_first
+        })
     }
 
-    fn end(&mut self, end: CallEnd<'_>) {
-        let CallEnd { ticket, health, now, random, .. } = end;
-        let mut of_key = health;
-        let mut of_model = health;
-        match health {
-            HealthSignal::Good => self.record_success(ticket),
-            HealthSignal::RateLimited(wait) => {
-                let model_state = self.models.get_or_insert(&ticket.model, now);
-                model_state.map_or(&mut self.pause, |of| &mut of.pause).record_limit(wait, end);
-                self.widen_pause(&ticket.model);
+    fn end(&mut self, ticket: &KeyTicket, health: HealthSignal, now: Mono, random: u64) {
+        let KeyTicket { model, tenant, began, input, .. } = ticket;
+        let is_denial = matches!(health, HealthSignal::ModelForbidden | HealthSignal::ModelMissing);
+        if let Some(of) = self.models.get_mut(model) {
+            if health == HealthSignal::Good {
+                of.pauses.record_success(*input, *began);
+                of.denials.record_success(tenant, *began);
+            } else if !is_denial && of.denials.all.is_current(*began) {
+                of.denials.all.request_probe(now);
             }
-            HealthSignal::AccountLimited(wait) => self.pause.record_limit(wait, end),
+        }
+        let (rejection, wait) = match health {
+            HealthSignal::Good => {
+                self.model_denied = false;
+                self.pauses.record_success(*input, *began);
+                (None, None)
+            }
+            // A rate limit response proves that the credential is valid.
+            HealthSignal::RateLimited(wait) => {
+                self.pause(
+                    Some(model),
+                    RateLimitResponse { input: *input, began: *began, wait },
+                    now,
+                    random,
+                );
+                (None, None)
+            }
             HealthSignal::ModelForbidden | HealthSignal::ModelMissing => {
                 // Models that do not exist are no evidence about the key.
-                let is_second_model = self.record_denial(end)
+                let is_second_model = self.record_denial(ticket, now, random)
                     && health == HealthSignal::ModelForbidden
                     && std::mem::replace(&mut self.model_denied, true);
-                of_key = if is_second_model { HealthSignal::AuthRejected } else { HealthSignal::Good };
+                (is_second_model.then_some(TripReason::Rejected), None)
             }
-            HealthSignal::AuthRejected => of_model = HealthSignal::Unknown,
+            HealthSignal::AuthRejected => (Some(TripReason::Rejected), None),
+            HealthSignal::AccountLimited(wait) => (Some(TripReason::NoCredit), wait),
             HealthSignal::Unknown
             | HealthSignal::Failed
             | HealthSignal::TimedOut
             | HealthSignal::Broken
             | HealthSignal::Busy
-            | HealthSignal::Overloaded(_) => {}
+            | HealthSignal::Overloaded(_) => {
+                if self.credential.is_current(*began) {
+                    self.credential.request_probe(now);
+                }
+                return;
+            }
+        };
+        match (rejection, wait) {
+            _started_earlier if !self.credential.is_current(*began) => {}
+            (Some(reason), Some(wait)) => {
+                self.credential.open_until(reason, now + wait.min(MAX_RETRY_AFTER), now)
+            }
+            (Some(reason), None) => self.credential.open(reason, now, random),
+            (None, _) => self.credential = CircuitBreaker::default(),
         }
-        self.state = self.state.on_call_end(ticket.serial, of_key, now, random);
-        self.models.change(&ticket.model, |state| state.on_call_end(ticket.serial, of_model, now, random));
     }
 }

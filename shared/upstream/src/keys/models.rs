@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use base::{ModelName, Mono};
+use base::{ModelName, Mono, Tokens};
 
-use super::denials::Denials;
-use super::{CredentialState, Pause};
-use crate::{ProviderQuota, QuotaRemainder};
+use crate::pauses::RatePauses;
+use crate::{ProviderQuota, QuotaRemainder, TenantBreakers};
 
 /// Maximum models tracked per key. The names come from the configuration, which seldom has this many.
 const MAX_MODELS: usize = 1_024;
@@ -16,11 +15,11 @@ const MAX_MODELS: usize = 1_024;
 pub(super) struct ModelStates(BTreeMap<ModelName, KeyModelState>);
 
 /// The state of a key for one model.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct KeyModelState {
-    pub(super) state: CredentialState,
-    pub(super) denials: Denials,
-    pub(super) pause: Pause,
+    /// A provider answers 403 for a key without access, but also for a deleted file, a beta feature or flagged input.
+    pub(super) denials: TenantBreakers,
+    pub(super) pauses: RatePauses,
     pub(super) requests: Option<QuotaWindow>,
     pub(super) tokens: Option<QuotaWindow>,
     input: Option<QuotaWindow>,
@@ -49,22 +48,6 @@ impl ModelStates {
         self.0.iter()
     }
 
-    /// Updates the model's state if it has an entry.
-    pub(super) fn change(
-        &mut self,
-        model: &ModelName,
-        change: impl FnOnce(CredentialState) -> CredentialState,
-    ) {
-        if let Some(entry) = self.0.get_mut(model) {
-            entry.state = change(entry.state);
-        }
-    }
-
-    /// Whether the key is suspended or being probed for the model.
-    pub(super) fn is_denied(&self, model: &ModelName) -> bool {
-        self.get(model).is_some_and(|entry| entry.state != CredentialState::Accepted)
-    }
-
     /// Returns the model's entry, creating it if needed. Returns `None` if the table is full even after pruning.
     pub(super) fn get_or_insert(&mut self, model: &ModelName, now: Mono) -> Option<&mut KeyModelState> {
         if self.0.len() >= MAX_MODELS && !self.0.contains_key(model) {
@@ -73,15 +56,7 @@ impl ModelStates {
         if self.0.len() >= MAX_MODELS && !self.0.contains_key(model) {
             return None;
         }
-        Some(self.0.entry(model.clone()).or_insert_with(|| KeyModelState {
-            state: CredentialState::Accepted,
-            denials: Denials::default(),
-            pause: Pause::default(),
-            requests: None,
-            tokens: None,
-            input: None,
-            output: None,
-        }))
+        Some(self.0.entry(model.clone()).or_default())
     }
 
     /// Records the quota that the provider reported.
@@ -124,9 +99,8 @@ impl KeyModelState {
 
     fn has_data(&self, now: Mono) -> bool {
         let limits = [self.requests, self.tokens, self.input, self.output];
-        self.state != CredentialState::Accepted
-            || self.pause.until > now
-            || self.denials.is_recent(now)
+        self.denials.has_evidence(now)
+            || self.pauses.blocks_until(Tokens(u64::MAX), now).is_some()
             || limits.into_iter().flatten().any(|window| window.until > now)
     }
 }

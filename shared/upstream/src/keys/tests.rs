@@ -36,7 +36,7 @@ fn a_key_at_its_limit_of_streams_still_takes_other_calls() {
     let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits }]);
     let of = model("m");
     let stream = KeyRequest { stream: true, ..request(&of, &ACME, 0) };
-    let ticket = keys.acquire(stream, &[], at(0), 0).unwrap();
+    let ticket = keys.acquire(stream, &[], at(0)).unwrap();
     assert_eq!(keys.availability(stream, &[], at(0)), KeyAvailability::Full { until: None });
     assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Free);
     keys.end(&ticket, HealthSignal::Good, at(0), 0);
@@ -51,11 +51,11 @@ fn a_call_leaves_its_preferred_key_only_while_that_is_full_or_has_failed() {
     let of = model("m");
     let preferred = ["removed", "c", "b"].map(name);
     let call = KeyRequest { preferred: &preferred, ..request(&of, &ACME, 0) };
-    let tickets = [(); 5].map(|()| keys.acquire(call, &[], at(0), 0).unwrap());
+    let tickets = [(); 5].map(|()| keys.acquire(call, &[], at(0)).unwrap());
     assert_eq!(tickets.each_ref().map(|ticket| ticket.name().as_str()), ["c", "c", "b", "b", "a"]);
     keys.end(&tickets[0], HealthSignal::Good, at(0), 0);
-    assert_eq!(keys.acquire(call, &[name("c")], at(0), 0).unwrap().name(), &name("a"));
-    assert_eq!(keys.acquire(call, &[], at(0), 0).unwrap().name(), &name("c"));
+    assert_eq!(keys.acquire(call, &[name("c")], at(0)).unwrap().name(), &name("a"));
+    assert_eq!(keys.acquire(call, &[], at(0)).unwrap().name(), &name("c"));
 }
 
 #[test]
@@ -69,11 +69,11 @@ fn a_batch_leaves_a_quarter_of_a_keys_limits_and_reported_quota() {
         UpstreamLimits { tokens_per_min: Some(80), ..none },
     ] {
         let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits }]);
-        assert_eq!((0..8).filter_map(|_| keys.acquire(line, &[], at(0), 0)).count(), 6);
+        assert_eq!((0..8).filter_map(|_| keys.acquire(line, &[], at(0))).count(), 6);
         assert_eq!(offer(&keys, 10, &[], at(0)), KeyAvailability::Free);
     }
     let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits: none }]);
-    let ticket = keys.acquire(line, &[], at(0), 0).unwrap();
+    let ticket = keys.acquire(line, &[], at(0)).unwrap();
     let low = QuotaRemainder { limit: Some(100), remaining: 24, reset: Duration::from_secs(9) };
     keys.update_quota(&ticket, &ProviderQuota { requests: Some(low), ..ProviderQuota::default() }, at(0));
     assert!(matches!(keys.availability(line, &[], at(0)), KeyAvailability::Blocked(_)));
@@ -86,6 +86,7 @@ const fn request<'a>(model: &'a ModelName, tenant: &'a TenantName, tokens: u64) 
         model,
         tenant,
         tokens,
+        input: Tokens(0),
         stream: false,
         is_awaited: false,
         is_batch_line: false,
@@ -99,8 +100,8 @@ fn offer(keys: &KeyPool, tokens: u64, tried: &[Name], now: Mono) -> KeyAvailabil
 }
 
 /// Acquires a key for a call of model `m`.
-fn take(keys: &mut KeyPool, tokens: u64, tried: &[Name], now: Mono, random: u64) -> Option<KeyTicket> {
-    keys.acquire(request(&model("m"), &ACME, tokens), tried, now, random)
+fn take(keys: &mut KeyPool, tokens: u64, tried: &[Name], now: Mono) -> Option<KeyTicket> {
+    keys.acquire(request(&model("m"), &ACME, tokens), tried, now)
 }
 
 /// Runs one call of a model that ends with `health`, and returns the key used.
@@ -109,7 +110,7 @@ fn call_of(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> Str
 }
 
 fn call_by(tenant: &str, of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
-    let ticket = keys.acquire(request(&model(of), &tenant.parse().unwrap(), 0), &[], now, 0).unwrap();
+    let ticket = keys.acquire(request(&model(of), &tenant.parse().unwrap(), 0), &[], now).unwrap();
     keys.end(&ticket, health, now, 0);
     ticket.name().to_string()
 }
@@ -118,7 +119,7 @@ fn call_by(tenant: &str, of: &str, keys: &mut KeyPool, now: Mono, health: Health
 fn both_tenants(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> [Option<CooldownCause>; 2] {
     ["acme", "other"].map(|tenant| {
         let ticket =
-            keys.acquire(request(&model(of), &tenant.parse().unwrap(), 0), &[name("b")], now, 0).unwrap();
+            keys.acquire(request(&model(of), &tenant.parse().unwrap(), 0), &[name("b")], now).unwrap();
         keys.end(&ticket, health, now, 0)
     })
 }
@@ -161,12 +162,12 @@ fn a_refused_key_is_suspended_twice_as_long_each_time_and_a_probe_brings_it_back
 fn one_probe_at_a_time_and_a_probe_without_a_verdict_leaves_the_next_call_to_find_out() {
     let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     call(&mut keys, at(0), HealthSignal::AuthRejected);
-    let probe = take(&mut keys, 0, &[], at(10_000), 0).unwrap();
+    let probe = take(&mut keys, 0, &[], at(10_000)).unwrap();
     let barred = KeyBlock { until: at(20_000), reason: KeyBlockReason::Suspended };
     assert_eq!(offer(&keys, 0, &[], at(10_000)), KeyAvailability::Blocked(barred));
     keys.end(&probe, HealthSignal::Failed, at(10_001), 0);
-    let probe = take(&mut keys, 0, &[], at(10_001), 0).unwrap();
-    keys.record_response(&probe);
+    let probe = take(&mut keys, 0, &[], at(10_001)).unwrap();
+    keys.record_response(&probe, at(10_001));
     assert_eq!(offer(&keys, 0, &[], at(10_001)), KeyAvailability::Free);
 }
 
@@ -174,7 +175,7 @@ fn one_probe_at_a_time_and_a_probe_without_a_verdict_leaves_the_next_call_to_fin
 fn a_new_credential_ends_a_suspension_and_new_terms_do_not() {
     let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     call(&mut keys, at(0), HealthSignal::AuthRejected);
-    let late = take(&mut keys, 0, &[], at(10_000), 0).unwrap();
+    let late = take(&mut keys, 0, &[], at(10_000)).unwrap();
     keys.reconfigure(&terms(&[("a", 5)]), |_name| false, at(10_001));
     assert!(matches!(offer(&keys, 0, &[], at(10_001)), KeyAvailability::Blocked(_)));
     keys.reconfigure(&terms(&[("a", 5)]), |_name| true, at(10_001));
@@ -191,10 +192,10 @@ fn a_limit_paces_its_key_alone_and_the_first_that_is_back_is_told() {
     assert_eq!(call(&mut keys, at(0), HealthSignal::AuthRejected), "b");
     let paced = KeyBlock { until: at(7_000), reason: KeyBlockReason::RateLimited };
     assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Blocked(paced));
-    assert_eq!(take(&mut keys, 0, &[], at(6_999), 0), None);
-    assert_eq!(call(&mut keys, at(7_000), HealthSignal::Good), "a");
-    let status = keys.status(at(1));
+    assert_eq!(take(&mut keys, 0, &[], at(6_999)), None);
+    let status = keys.status(at(6_999));
     assert_eq!((status[0].models[0].exhausted, status[1].suspended), (Some(at(7_000)), Some(at(10_000))));
+    assert_eq!(call(&mut keys, at(7_000), HealthSignal::Good), "a");
 }
 
 #[test]
@@ -203,14 +204,14 @@ fn a_limit_without_a_time_slows_its_key_twice_as_long_each_time_until_it_serves(
     let paced =
         |ms| KeyAvailability::Blocked(KeyBlock { until: at(ms), reason: KeyBlockReason::RateLimited });
     // Concurrent calls that are rate-limited count as one backoff round.
-    let tickets: Vec<_> = (0..4).map(|_call| take(&mut keys, 0, &[], at(0), 0).unwrap()).collect();
+    let tickets: Vec<_> = (0..4).map(|_call| take(&mut keys, 0, &[], at(0)).unwrap()).collect();
     for ticket in &tickets {
         keys.end(ticket, HealthSignal::RateLimited(None), at(0), 0);
     }
     assert_eq!(offer(&keys, 0, &[], at(0)), paced(1_000));
     call(&mut keys, at(1_000), HealthSignal::RateLimited(None));
     assert_eq!(offer(&keys, 0, &[], at(1_000)), paced(3_000));
-    let late = take(&mut keys, 0, &[], at(3_000), 0).unwrap();
+    let late = take(&mut keys, 0, &[], at(3_000)).unwrap();
     call(&mut keys, at(3_000), HealthSignal::RateLimited(None));
     assert_eq!(offer(&keys, 0, &[], at(3_000)), paced(7_000));
     // A call that started earlier does not reset the backoff.
@@ -226,11 +227,45 @@ fn a_limit_without_a_time_slows_its_key_twice_as_long_each_time_until_it_serves(
     assert_eq!(offer(&keys, 0, &[], at(900_000)), paced(930_000));
 }
 
+/// REQ LIM-7
+#[test]
+fn a_limit_pauses_calls_from_half_its_size_and_all_once_a_small_one_is_refused() {
+    let mut keys = one();
+    let of = model("m");
+    let sized = |input| KeyRequest { input: Tokens(input), ..request(&of, &ACME, 0) };
+    let run = |keys: &mut KeyPool, input, health| {
+        let ticket = keys.acquire(sized(input), &[], at(1)).unwrap();
+        keys.end(&ticket, health, at(1), 0);
+    };
+    let paused = |keys: &KeyPool, ms| {
+        [40, 20_000, 54_000, 90_000]
+            .map(|input| keys.availability(sized(input), &[], at(ms)) != KeyAvailability::Free)
+    };
+    run(&mut keys, 54_000, HealthSignal::RateLimited(Some(Duration::from_secs(16))));
+    run(&mut keys, 40, HealthSignal::Good);
+    assert_eq!((paused(&keys, 1), keys.pauses(at(1)).count()), ([false, false, true, true], 0));
+    run(&mut keys, 40, HealthSignal::RateLimited(Some(Duration::from_secs(1))));
+    assert_eq!(
+        [1_000, 1_001, 16_001].map(|ms| paused(&keys, ms)),
+        [[true; 4], [false, false, true, true], [false; 4]]
+    );
+}
+
+#[test]
+fn an_account_without_credit_is_named_until_its_key_serves_again() {
+    let mut keys = one();
+    call(&mut keys, at(0), HealthSignal::AccountLimited(None));
+    let blocked = KeyAvailability::Blocked(KeyBlock { until: at(10_000), reason: KeyBlockReason::NoCredit });
+    assert_eq!(keys.availability(request(&model("n"), &ACME, 0), &[], at(0)), blocked);
+    call(&mut keys, at(10_000), HealthSignal::Good);
+    assert_eq!(keys.status(at(10_000))[0].suspended, None);
+}
+
 #[test]
 fn a_limited_key_leaves_the_call_to_the_next() {
     let mut keys = two();
     call(&mut keys, at(0), HealthSignal::RateLimited(None));
-    let other = take(&mut keys, 0, &[name("a")], at(0), 0).unwrap();
+    let other = take(&mut keys, 0, &[name("a")], at(0)).unwrap();
     assert_eq!(other.name(), &name("b"));
     keys.end(&other, HealthSignal::Failed, at(0), 0);
     assert_eq!(offer(&keys, 0, &[name("a"), name("b")], at(1_000)), KeyAvailability::None);
@@ -292,7 +327,7 @@ fn one_tenants_refusals_suspend_nothing_however_often_they_come() {
     call(&mut keys, at(70_000), HealthSignal::ModelForbidden);
     assert!(matches!(offer(&keys, 0, &[], at(70_000)), KeyAvailability::Blocked(_)));
     call(&mut keys, at(80_000), HealthSignal::ModelForbidden);
-    let _in_flight = take(&mut keys, 0, &[], at(80_000), 0).unwrap();
+    let _in_flight = take(&mut keys, 0, &[], at(80_000)).unwrap();
     assert_eq!(call_by("other", "m", &mut keys, at(80_000), HealthSignal::Good), "a");
 }
 
@@ -341,7 +376,7 @@ fn another_nodes_pause_is_adopted_once() {
 fn what_leaves_a_key_alone_is_told_once() {
     let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     let mut end = |now, health| {
-        let tickets = [(); 2].map(|()| take(&mut keys, 0, &[], at(now), 0));
+        let tickets = [(); 2].map(|()| take(&mut keys, 0, &[], at(now)));
         tickets.map(|ticket| keys.end(&ticket?, health, at(now), 0))
     };
     assert_eq!(end(0, HealthSignal::RateLimited(None)), [Some(CooldownCause::RateLimited), None]);
@@ -351,7 +386,7 @@ fn what_leaves_a_key_alone_is_told_once() {
     assert_eq!(end(70_000, HealthSignal::Unknown), [None, None]);
     assert_eq!(end(70_000, HealthSignal::AuthRejected), [Some(CooldownCause::Suspended), None]);
     let mut keys = two();
-    let ticket = take(&mut keys, 0, &[], at(0), 0).unwrap();
+    let ticket = take(&mut keys, 0, &[], at(0)).unwrap();
     let told =
         [(1, 0), (0, 0), (0, 1)].map(|(left, ms)| keys.update_quota(&ticket, &says(left, 9, 1_000), at(ms)));
     assert_eq!(told, [None, Some(CooldownCause::QuotaExhausted), None]);
@@ -366,7 +401,7 @@ fn says(requests: u64, tokens: u64, reset_ms: u64) -> ProviderQuota {
 #[test]
 fn a_key_of_whose_limits_too_little_is_left_is_not_asked_for_that_model_until_they_are_whole() {
     let mut keys = two();
-    let ticket = take(&mut keys, 0, &[], at(0), 0).unwrap();
+    let ticket = take(&mut keys, 0, &[], at(0)).unwrap();
     keys.update_quota(&ticket, &says(5, 100, 60_000), at(0));
     keys.end(&ticket, HealthSignal::Good, at(0), 0);
     let one = |keys: &KeyPool, tokens| offer(keys, tokens, &[name("b")], at(0));
@@ -374,9 +409,9 @@ fn a_key_of_whose_limits_too_little_is_left_is_not_asked_for_that_model_until_th
     let paced = KeyAvailability::Blocked(KeyBlock { until: at(60_000), reason: KeyBlockReason::RateLimited });
     assert_eq!(one(&keys, 101), paced);
     for _call in 0..3 {
-        assert_eq!(take(&mut keys, 101, &[], at(59_999), 0).unwrap().name(), &name("b"));
+        assert_eq!(take(&mut keys, 101, &[], at(59_999)).unwrap().name(), &name("b"));
     }
-    let spent = take(&mut keys, 0, &[name("b")], at(0), 0).unwrap();
+    let spent = take(&mut keys, 0, &[name("b")], at(0)).unwrap();
     keys.update_quota(&spent, &says(0, 100, 60_000), at(0));
     assert_eq!(one(&keys, 0), paced);
     let other = model("n");
@@ -390,7 +425,7 @@ fn a_key_of_whose_limits_too_little_is_left_is_not_asked_for_that_model_until_th
 #[test]
 fn what_is_whole_again_soon_is_waited_for() {
     let mut keys = KeyPool::new(&terms(&[("a", 1)]));
-    let ticket = take(&mut keys, 0, &[], at(0), 0).unwrap();
+    let ticket = take(&mut keys, 0, &[], at(0)).unwrap();
     keys.update_quota(&ticket, &says(0, 9, 20_000), at(0));
     assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Full { until: Some(at(20_000)) });
     keys.update_quota(&ticket, &says(1, 9, 20_000), at(1));
@@ -401,8 +436,7 @@ fn what_is_whole_again_soon_is_waited_for() {
 fn what_is_known_of_models_is_bounded() {
     let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     for number in 0..3_000 {
-        let ticket =
-            keys.acquire(request(&model(&format!("m{number}")), &ACME, 0), &[], at(number), 0).unwrap();
+        let ticket = keys.acquire(request(&model(&format!("m{number}")), &ACME, 0), &[], at(number)).unwrap();
         keys.update_quota(&ticket, &says(1, 1, 1_500), at(number));
         keys.end(&ticket, HealthSignal::Good, at(number), 0);
         assert!(keys.status(at(0))[0].models.len() <= 1_024);
@@ -415,22 +449,22 @@ fn what_is_known_of_models_is_bounded() {
 fn a_keys_own_limits_are_of_all_calls_and_others_take_what_it_cannot() {
     let few = UpstreamLimits { concurrency: Some(1), tokens_per_min: Some(600), ..UpstreamLimits::default() };
     let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits: few }]);
-    let mut first = take(&mut keys, 500, &[], at(0), 0).unwrap();
+    let mut first = take(&mut keys, 500, &[], at(0)).unwrap();
     assert_eq!(offer(&keys, 1, &[], at(0)), KeyAvailability::Full { until: None });
     keys.settle(&mut first, 400);
     keys.end(&first, HealthSignal::Good, at(0), 0);
     assert_eq!(offer(&keys, 300, &[], at(0)), KeyAvailability::Full { until: Some(at(10_000)) });
-    assert_eq!(take(&mut keys, 300, &[], at(0), 0), None);
+    assert_eq!(take(&mut keys, 300, &[], at(0)), None);
     assert_eq!(offer(&keys, 200, &[], at(0)), KeyAvailability::Free);
 }
 
 #[test]
 fn a_key_that_went_and_came_back_owes_nothing_to_its_old_calls() {
     let mut keys = two();
-    let old = take(&mut keys, 0, &[], at(0), 0).unwrap();
+    let old = take(&mut keys, 0, &[], at(0)).unwrap();
     keys.reconfigure(&terms(&[("b", 1)]), |_name| false, at(0));
     keys.reconfigure(&terms(&[("a", 1)]), |_name| false, at(0));
-    let new = take(&mut keys, 0, &[], at(0), 0).unwrap();
+    let new = take(&mut keys, 0, &[], at(0)).unwrap();
     keys.end(&old, HealthSignal::AuthRejected, at(0), 0);
     assert_eq!(keys.status(at(0))[0].outstanding, 1);
     keys.end(&new, HealthSignal::Good, at(0), 0);
@@ -475,7 +509,7 @@ proptest! {
             let wanted = request(&of, &tenant, random % 100);
             let offered = keys.availability(wanted, &[], now) == KeyAvailability::Free;
             if step < 4 || open.is_empty() {
-                let ticket = keys.acquire(wanted, &[], now, random);
+                let ticket = keys.acquire(wanted, &[], now);
                 prop_assert_eq!(ticket.is_some(), offered);
                 if let Some(ticket) = &ticket {
                     let was = before.iter().find(|key| key.name == *ticket.name()).unwrap();
@@ -507,7 +541,8 @@ proptest! {
         for ticket in open {
             keys.end(&ticket, HealthSignal::Unknown, now, 0);
         }
-        now = now + SUSPENSION_BACKOFF.cap.max(MAX_RETRY_AFTER);
+        // No block lasts longer.
+        now = now + Duration::from_mins(10);
         for of in ["m", "n"] {
             let mut served: Vec<_> = (0..6).map(|_call| call_of(of, &mut keys, now, HealthSignal::Good)).collect();
             served.sort();

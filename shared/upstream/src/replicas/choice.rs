@@ -89,7 +89,7 @@ impl ReplicaBalancer {
     ) -> Option<ReplicaTicket> {
         let members = self.members.iter().enumerate();
         let mut candidates =
-            members.filter(|(index, member)| member.is_in_service(now) && usable(*index)).peekable();
+            members.filter(|(index, member)| member.is_in_service() && usable(*index)).peekable();
         let first = candidates.next()?;
         let index = if candidates.peek().is_none() {
             first.0
@@ -162,7 +162,7 @@ impl ReplicaBalancer {
     }
 
     fn cost_inputs<'a>(&self, input: Tokens, matches: &'a PrefixMatches, now: Mono) -> CostInputs<'a> {
-        let regular = || self.members.iter().filter(|member| member.is_in_service(now) && !member.is_standby);
+        let regular = || self.members.iter().filter(|member| member.is_in_service() && !member.is_standby);
         let intake: f64 = regular().map(|member| member.intake.get(now) + INTAKE_SLACK_TOKENS).sum();
         let weight: f64 = regular().map(|member| f64::from(member.weight.get())).sum();
         let busy = regular().filter(|member| !self.wait(member, now).is_zero()).count();

@@ -64,7 +64,7 @@ impl ReplicaBalancer {
     ) {
         let Some(member) = self.members.get_mut(replica) else { return };
         member.answers.add(tenant, is_empty, now);
-        if !is_empty || !member.is_in_service(now) {
+        if !is_empty || !member.is_in_service() {
             return;
         }
         let mut serving = 0;
@@ -74,7 +74,7 @@ impl ReplicaBalancer {
         for (_index, peer) in self.members.iter().enumerate().filter(|(index, _peer)| *index != replica) {
             ejected += u32::from(peer.breaker.tripped() == Some(TripReason::Empty));
             // Peers that fail in the same way would hide this one.
-            if peer.is_in_service(now) && peer.answers.empty & 0b11 != 0b11 {
+            if peer.is_in_service() && peer.answers.empty & 0b11 != 0b11 {
                 (empty, count) = (empty + peer.answers.empty.count_ones(), count + peer.answers.count);
                 serving += 1;
             }

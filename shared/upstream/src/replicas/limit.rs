@@ -1,15 +1,98 @@
-//! The learned concurrency limits of the replicas, and the events other than successes that they are learned from.
+//! The learned concurrency limits of the replicas, their shares, and the events other than successes that they are
+//! learned from.
 
 use std::time::Duration;
 
 use base::Mono;
 use wire::regions::LearnedLimit;
 
-use super::{ReplicaBalancer, ReplicaState, ReplicaTicket};
+use super::{CallFlow, ReplicaBalancer, ReplicaState, ReplicaTicket};
 use crate::Availability;
 use crate::capacity::Refusal;
 
+/// A call's place among those at a replica when it was sent.
+#[derive(Clone, Debug)]
+pub struct QueuePlace {
+    replica: usize,
+    flow: CallFlow,
+    /// The calls that were ahead of it, plus those that had ended.
+    number: i64,
+}
+
 impl ReplicaBalancer {
+    /// Counts a client's call against the share of its flow. Also returns whether a probe should follow it, because it is
+    /// part of a burst that may delay other tenants.
+    pub fn add_to_flow(
+        &mut self,
+        ticket: &mut ReplicaTicket,
+        flow: CallFlow,
+        now: Mono,
+    ) -> Option<(QueuePlace, bool)> {
+        let member = self.members.get_mut(ticket.replica)?;
+        member.shares.begin(&flow);
+        let is_shared =
+            || member.shares.has_several() || self.tenant_failures.serves_others(&flow.tenant, now);
+        let needs_probe =
+            is_shared() && member.capacity.take_probe_in_burst(ticket.calls_ahead.saturating_add(1), now);
+        let number = member.ended + i64::from(ticket.calls_ahead);
+        ticket.flow = Some(flow.clone());
+        Some((QueuePlace { replica: ticket.replica, flow, number }, needs_probe))
+    }
+
+    /// Whether a call of `flow` may exceed a replica's learned limit, because others have more than their share of it. It
+    /// then waits in the server's queue, so a server that refuses its excess allows none.
+    pub fn is_below_share(&self, replica: usize, flow: &CallFlow, now: Mono) -> bool {
+        self.members.get(replica).is_some_and(|member| {
+            member.capacity.queue_limit(now).is_some_and(|limit| member.shares.excess(flow, limit) < 0)
+        })
+    }
+
+    /// Whether a replica has over twice the calls of its limit, as after a burst that came before the limit was known.
+    pub fn has_backlog(&self, replica: usize, now: Mono) -> bool {
+        self.members.get(replica).is_some_and(|member| {
+            member.capacity.queue_limit(now).is_some_and(|limit| member.calls(now) / 2 > limit)
+        })
+    }
+
+    /// Decides whether a call without a response leaves the server's queue for the gateway's, which is fair. It does if it
+    /// cannot have started, its flow is above its share, and others use the replica too.
+    pub fn recall(&mut self, QueuePlace { replica, flow, number }: &QueuePlace, now: Mono) -> bool {
+        let Some(member) = self.members.get_mut(*replica) else { return false };
+        let is_recalled = member.capacity.queue_limit(now).is_some_and(|limit| {
+            number - member.ended >= limit.into() && member.shares.excess(flow, limit) > 0
+        }) && (member.shares.has_several()
+            || self.tenant_failures.serves_others(&flow.tenant, now));
+        if is_recalled {
+            // The calls ahead of it do not advance when it ends.
+            member.ended -= i64::from(1 + member.remote_load.0 / member.calls.max(1));
+        }
+        is_recalled
+    }
+
+    /// Returns whether a replica that is at its limit should get a probe, to find out whether it has more room.
+    pub fn is_queue_probe_due(&self, replica: usize, now: Mono) -> bool {
+        self.members.get(replica).is_some_and(|member| member.capacity.is_probe_due(member.calls(now), now))
+    }
+
+    /// Registers a probe of the server's queue.
+    pub fn begin_queue_probe(&mut self, ticket: &ReplicaTicket) {
+        if let Some(member) = self.members.get_mut(ticket.replica) {
+            member.capacity.begin_probe(ticket.calls_ahead, ticket.started);
+        }
+    }
+
+    /// Records the end of the probe that was `sent` then.
+    pub fn end_queue_probe(&mut self, replica: usize, sent: Mono, is_answered: bool, now: Mono) {
+        if let Some(member) = self.members.get_mut(replica) {
+            member.capacity.end_probe(sent, is_answered, now);
+        }
+    }
+
+    /// Removes the limits that no evidence supports any more, because the gateway's queue is about to refuse a call.
+    pub fn remove_lapsed_limits(&mut self, now: Mono) {
+        self.members.iter_mut().for_each(|member| member.capacity.remove_lapsed(now));
+    }
+
     /// The most calls that the region's edges should have at a replica, if it has been full.
     pub fn learned_limit(&self, replica: usize, now: Mono) -> Option<u32> {
         self.members.get(replica)?.capacity.limit(now)
@@ -35,14 +118,10 @@ impl ReplicaBalancer {
         is_repeat: bool,
         now: Mono,
     ) -> bool {
-        self.members.get_mut(ticket.replica).filter(|member| member.is_in_service(now)).is_some_and(
-            |member| {
-                let others = member.calls(now).saturating_sub(1);
-                member
-                    .capacity
-                    .on_refusal(Refusal { ahead: ticket.calls_ahead, others, wait, is_repeat }, now)
-            },
-        )
+        self.members.get_mut(ticket.replica).filter(|member| member.is_in_service()).is_some_and(|member| {
+            let others = member.calls(now).saturating_sub(1);
+            member.capacity.on_refusal(Refusal { ahead: ticket.calls_ahead, others, wait, is_repeat }, now)
+        })
     }
 
     /// If a call went to the server's own queue because the limit was not yet as low as it is: the calls above the limit, then
@@ -64,12 +143,12 @@ impl ReplicaBalancer {
         }
     }
 
-    /// The limits of a replica that this edge has set, to tell the region's other edges.
-    pub fn own_limits(&self, replica: usize, now: Mono) -> impl Iterator<Item = LearnedLimit> {
-        self.members.get(replica).into_iter().flat_map(move |member| member.capacity.announcements(now))
+    /// The limit of a replica if this edge has set it, to tell the region's other edges.
+    pub fn own_limit(&self, replica: usize, now: Mono) -> Option<LearnedLimit> {
+        self.members.get(replica)?.capacity.announcement(now)
     }
 
-    /// Adopts a limit that another edge has set, unless a newer one is known.
+    /// Adopts a limit that another edge has set, unless this edge has set a newer one.
     pub fn adopt_limit(&mut self, replica: usize, limit: LearnedLimit, now: Mono) {
         if let Some(member) = self.members.get_mut(replica) {
             member.capacity.adopt(limit, now);

@@ -14,7 +14,7 @@ const MIN_SAMPLES: u64 = 5;
 
 pub(super) fn find(members: &[ReplicaState], now: Mono) -> Option<(usize, TripReason)> {
     let regular = || members.iter().enumerate().filter(|(_, member)| !member.is_standby);
-    let serving = || regular().filter(|(_, member)| member.is_in_service(now));
+    let serving = || regular().filter(|(_, member)| member.is_in_service());
     let count = serving().count();
     let ejected = regular().filter_map(|(_, member)| member.breaker.tripped()).count();
     let is_pair = (count, ejected) == (2, 0);
@@ -30,20 +30,20 @@ pub(super) fn find(members: &[ReplicaState], now: Mono) -> Option<(usize, TripRe
             window.consecutive_failures() == 0 && counts.late * 100 <= counts.calls
         };
         let is_slow =
-            worst.breaker.window().is_slow(now) && peers().all(|peer| is_healthy(peer.breaker.window()));
+            worst.outcomes.window.is_slow(now) && peers().all(|peer| is_healthy(&peer.outcomes.window));
         return is_slow.then_some((index, TripReason::Slow));
     }
     let mean = peers().map(|peer| peer.slowdown).sum::<f64>() / (count - 1) as f64;
     let variance = peers().map(|peer| (peer.slowdown - mean).powi(2)).sum::<f64>() / (count - 1) as f64;
     // Floor the deviation, so that near-identical peers do not turn a small difference into an outlier.
     let deviation = variance.sqrt().max(mean / 2.0);
-    let window = worst.breaker.window();
+    let window = &worst.outcomes.window;
     if worst.slowdown > (mean + 3.0 * deviation).max(1.5)
         && window.counts(OutcomeWindow::SPAN, now).calls >= MIN_SAMPLES
     {
         return Some((index, TripReason::Outlier));
     }
     let late_peers =
-        || peers().filter(|peer| peer.breaker.window().counts(OutcomeWindow::SPAN, now).late > 0).count();
+        || peers().filter(|peer| peer.outcomes.window.counts(OutcomeWindow::SPAN, now).late > 0).count();
     (window.is_slow(now) && late_peers() * 3 < count).then_some((index, TripReason::Slow))
 }

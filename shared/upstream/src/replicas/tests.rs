@@ -1,3 +1,4 @@
+use base::Priority;
 use wire::prompt::PromptChain;
 
 use super::*;
@@ -22,11 +23,11 @@ fn a_replica_that_is_always_full_shows_its_speed_and_the_slots_of_a_new_one() {
     (0..3).for_each(|_| replicas.members[full].estimate.observe_running(2, true, NOW));
     let usage = base::Usage::of_text(Tokens(10), Tokens(400));
     // Each call takes 4 s after 2 s behind the two others.
-    let _running = [(); 2].map(|()| replicas.acquire_slow(full, Tokens(10), NOW).unwrap());
+    let _running = [(); 2].map(|()| replicas.acquire_at(full, Tokens(10), NOW).unwrap());
     for _ in 0..10 {
-        let mut ticket = replicas.acquire_slow(full, Tokens(10), NOW).unwrap();
+        let mut ticket = replicas.acquire_at(full, Tokens(10), NOW).unwrap();
         replicas.learn(&mut ticket, Some(&usage), NOW + Duration::from_secs(6));
-        replicas.end(ticket);
+        replicas.end(ticket, NOW);
     }
     let speed = ModelSpeed::from_measured(replicas.occupancy(NOW).speed);
     assert!(speed.slots == 2 && speed.call_ms.abs_diff(4_000) < 400, "{speed:?}");
@@ -39,9 +40,9 @@ fn a_count_just_above_the_learned_limit_is_reported_as_the_limit() {
     replicas.adopt_limit(0, wire::regions::LearnedLimit { calls: 8, ttl_ms: 60_000, source }, NOW);
     let loads = [3, 7, 9, 10].map(|remote| {
         replicas.set_remote_load(0, (remote, Duration::ZERO), NOW);
-        let mut ticket = replicas.acquire_slow(0, Tokens(10), NOW).unwrap();
+        let mut ticket = replicas.acquire_at(0, Tokens(10), NOW).unwrap();
         let timing = replicas.learn(&mut ticket, None, NOW + Duration::from_secs(1)).unwrap();
-        replicas.end(ticket);
+        replicas.end(ticket, NOW);
         timing.calls
     });
     assert_eq!(loads, [4, 8, 8, 11]);
@@ -66,7 +67,7 @@ fn an_idle_newcomer_starts_with_a_tenth_and_nothing_stays_counted() {
         .map(|random| replicas.acquire(Tokens(1), &PrefixMatches::default(), |_| true, NOW, random).unwrap())
         .collect();
     assert_eq!(seats.iter().filter(|seat| seat.replica() == 1).count(), 100);
-    seats.into_iter().for_each(|seat| replicas.end(seat));
+    seats.into_iter().for_each(|seat| replicas.end(seat, NOW));
     assert!(replicas.in_flight(NOW).all(|left| left == (0, Duration::ZERO)));
 }
 
@@ -80,7 +81,7 @@ fn one_slow_replica_is_removed_but_overload_removes_none() {
                 .acquire(Tokens(input), &PrefixMatches::default(), |other| other == index, NOW, 0)
                 .unwrap();
             replicas.record(&mut seat, BreakerOutcome::Responded(Duration::from_millis(ms)), NOW, 0);
-            replicas.end(seat);
+            replicas.end(seat, NOW);
         }
         replicas.tick(NOW, 0);
         [0, 1, 2].map(|index| replicas.breaker(index).unwrap().tripped())
@@ -94,9 +95,9 @@ fn one_slow_replica_is_removed_but_overload_removes_none() {
 #[test]
 fn one_of_two_replicas_is_ejected_while_it_is_slow_and_the_other_is_healthy() {
     let respond = |replicas: &mut ReplicaBalancer, index, ms| {
-        let mut seat = replicas.acquire_slow(index, Tokens(100), NOW).unwrap();
+        let mut seat = replicas.acquire_at(index, Tokens(100), NOW).unwrap();
         replicas.record(&mut seat, BreakerOutcome::Responded(Duration::from_millis(ms)), NOW, 0);
-        replicas.end(seat);
+        replicas.end(seat, NOW);
     };
     let trips = |replicas: &mut ReplicaBalancer| {
         replicas.tick(NOW, 0);
@@ -158,7 +159,7 @@ fn a_whole_answer_that_takes_long_is_no_queue_and_keeps_its_index_taken() {
     );
     replicas.remove(0);
     assert_eq!(replicas.push(BreakerOptions::default(), NOW), 1);
-    replicas.end(seat);
+    replicas.end(seat, NOW);
     assert_eq!(replicas.push(BreakerOptions::default(), NOW), 0);
 }
 
@@ -172,7 +173,7 @@ fn every_policy_divides_calls_by_weight_whether_idle_or_busy() {
             let ticket = all.acquire(Tokens(10), &PrefixMatches::default(), |_| true, NOW, random).unwrap();
             counts[ticket.replica()] += 1;
             if ends_calls {
-                all.end(ticket);
+                all.end(ticket, NOW);
             }
         }
         let is_near = counts.iter().zip([100, 300, 600]).all(|(count, share)| count.abs_diff(share) <= 45);
@@ -204,7 +205,7 @@ fn a_standby_serves_only_while_the_others_are_full_or_down() {
         let tickets = [(); 3].map(|()| take(&mut pair, 1, Some(&mut sessions)));
         assert_eq!(tickets.each_ref().map(ReplicaTicket::replica), [1, 1, 0], "{balance:?}");
         assert_eq!(pair.occupancy(NOW).calls, 1_000);
-        tickets.into_iter().for_each(|ticket| pair.end(ticket));
+        tickets.into_iter().for_each(|ticket| pair.end(ticket, NOW));
         assert_eq!(
             take(&mut pair, 1, Some(&mut sessions)).replica(),
             1,
@@ -224,7 +225,7 @@ fn a_standby_is_not_ejected_for_being_slower() {
         let mut ticket =
             all.acquire(Tokens(100), &PrefixMatches::default(), |other| other == index, NOW, 0).unwrap();
         all.record(&mut ticket, BreakerOutcome::Responded(Duration::from_millis(ms)), NOW, 0);
-        all.end(ticket);
+        all.end(ticket, NOW);
     }
     all.tick(NOW, 0);
     assert_eq!(all.breaker(1).unwrap().tripped(), None);
@@ -238,7 +239,7 @@ fn the_others_share_the_turns_of_an_ejected_replica_evenly() {
     for turn in 0..30_u64 {
         let ticket = all.acquire(Tokens(10), &PrefixMatches::default(), |_| true, NOW, turn << 32).unwrap();
         counts[ticket.replica()] += 1;
-        all.end(ticket);
+        all.end(ticket, NOW);
     }
     assert_eq!(counts, [15, 0, 15]);
 }
@@ -280,4 +281,41 @@ fn replicas(count: usize) -> ReplicaBalancer {
         replicas.push(BreakerOptions::default(), NOW);
     }
     replicas
+}
+
+/// REQ LIM-4
+#[test]
+fn a_flood_leaves_others_their_share_and_its_backlog_is_recalled_for_them() {
+    let flow = |tenant: &str, priority| CallFlow { priority, tenant: tenant.parse().unwrap(), weight: 1 };
+    let (bulk, small) = (flow("bulk", Priority::Interactive), flow("small", Priority::Interactive));
+    let mut all = ReplicaBalancer::new(None, Duration::ZERO);
+    all.push(BreakerOptions::default(), NOW);
+    let send = |all: &mut ReplicaBalancer, flow: &CallFlow| {
+        let mut ticket = all.acquire_at(0, Tokens(1), NOW).unwrap();
+        let (place, _needs_probe) = all.add_to_flow(&mut ticket, flow.clone(), NOW).unwrap();
+        (ticket, place)
+    };
+    let flood: Vec<_> = (0..60).map(|_call| send(&mut all, &bulk)).collect();
+    let now = NOW + Duration::from_secs(1);
+    for at in [NOW, now] {
+        all.report_load(0, ServerLoad { calls: Some(60), waiting: Some(52), ..ServerLoad::default() }, at);
+    }
+    assert_eq!((all.learned_limit(0, now), all.has_backlog(0, now)), (Some(10), true));
+    assert!(!all.recall(&flood[59].1, now), "nobody else would gain");
+    assert!(
+        !all.is_below_share(0, &bulk, now) && !all.is_below_share(0, &flow("small", Priority::Batch), now)
+    );
+    let mut own = Vec::new();
+    while all.is_below_share(0, &small, now) {
+        own.push(send(&mut all, &small));
+    }
+    assert!(own.len() == 5 && own.iter().all(|(_ticket, place)| !all.recall(place, now)));
+    let kept = flood.into_iter().rev().filter_map(|(ticket, place)| match all.recall(&place, now) {
+        true => {
+            all.end(ticket, now);
+            None
+        }
+        false => Some(ticket.calls_ahead),
+    });
+    assert_eq!(kept.collect::<Vec<_>>(), [9, 8, 7, 6, 5, 4, 3, 2, 1, 0]);
 }

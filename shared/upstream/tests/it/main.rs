@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod healthy_day;
 mod index;
 mod region;
 mod scheduling;

@@ -268,7 +268,7 @@ impl<'a> Region<'a> {
             ..Usage::default()
         };
         self.edges[edge].balancer.learn(&mut ticket, Some(&usage), self.now);
-        self.edges[edge].balancer.end(ticket);
+        self.edges[edge].balancer.end(ticket, self.now);
         self.outcome.input += usage.input.0;
         self.outcome.cached += cached;
         self.servers[server].running -= 1;

@@ -1,169 +1,154 @@
-//! The silence detector under simulated traffic: how soon it finds a hang, and how rarely it errs (REQ RES-11).
+//! The silence detector under simulated traffic: how soon it finds a hang, with and without probes (REQ RES-11).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Mono, TenantName, Tokens};
-use upstream::{CallWork, SilenceDetector, SilenceTicket, Suspicion, WaitOutcome};
+use upstream::{CallWork, SilenceDetector, SilenceTicket, WaitOutcome};
 
 use crate::workloads::Random;
 
-const DAY: f64 = 86_400.0;
 const NEVER: f64 = 1e6;
-
-/// Draws an answer's time, in seconds, for a call that is sent at the given second.
-type AnswerTime = fn(&mut Random, f64) -> f64;
-
-const HEALTHY: [(&str, AnswerTime); 8] = [
-    ("0.1 s", |_, _| 0.1),
-    ("log-normal around 5 s", |random, _| 5.0 * random.log_normal(1.5)),
-    ("log-uniform", |random, _| 0.1 * 6_000_f64.powf(random.between(0.0, 1.0))),
-    ("uniform", |random, _| random.between(0.1, 600.0)),
-    ("2 % take 10 minutes", |random, _| if random.next().is_multiple_of(50) { 600.0 } else { 0.1 }),
-    ("10 % take 10 minutes", |random, _| if random.next().is_multiple_of(10) { 600.0 } else { 0.1 }),
-    ("half take 10 minutes", |random, _| if random.next().is_multiple_of(2) { 600.0 } else { 0.1 }),
-    ("1 s, and 20 s from noon", |random, now| {
-        random.log_normal(0.3) * if now < DAY / 2.0 { 1.0 } else { 20.0 }
-    }),
-];
+const PROBE_S: f64 = 0.5;
 
 #[test]
-#[expect(clippy::print_stdout, reason = "the figures are shown with --nocapture")]
-fn a_healthy_day_diverts_at_most_one_call_in_a_thousand() {
-    let mut worst = 0.0_f64;
-    for (seed, (name, answer_time)) in (1..).zip(HEALTHY) {
-        for (per_s, patience) in [(0.02, NEVER), (0.2, NEVER), (0.2, 60.0), (1.0, NEVER)] {
-            let mut upstream = Upstream::new(patience);
-            let mut random = Random(seed);
-            let mut calls = 0.0;
-            let mut diverted = 0.0;
-            while upstream.now < DAY {
-                let takes = answer_time(&mut random, upstream.now).clamp(0.1, 600.0);
-                diverted += f64::from(!upstream.call(-random.between(0.0, 1.0).ln() / per_s, takes));
-                calls += 1.0;
-            }
-            println!("{name}, {per_s}/s, clients wait {patience} s: {diverted} of {calls}");
-            worst = worst.max(diverted / calls);
-        }
-    }
-    assert!(worst <= 0.001, "{worst}");
-}
-
-#[test]
-fn at_a_call_a_second_a_hang_is_found_in_ten_seconds_or_three_usual_times() {
-    for usual in [0.05, 1.0, 3.0, 10.0, 60.0, 300.0] {
-        let mut upstream = Upstream::new(NEVER);
+fn at_a_call_a_second_a_hang_is_left_in_ten_seconds() {
+    for usual in [0.05, 1.0, 3.0] {
+        let mut upstream = Upstream::default();
         let mut random = Random(1);
-        for _call in 0..2_000 {
-            upstream.call(1.0, usual * random.log_normal(0.3));
-        }
-        upstream.open.clear();
+        assert!((0..2_000).all(|_| upstream.call(1.0, usual * random.log_normal(0.3))));
         let lost = upstream.calls_until_avoided(1.0);
-        assert!(f64::from(lost) <= (3.0 * usual).max(10.0), "{lost} calls at {usual} s");
+        assert!(lost <= 10, "{lost} calls at {usual} s");
     }
 }
 
 #[test]
 fn a_hang_takes_at_most_ten_calls_at_low_rates_also_if_clients_leave_or_nothing_was_ever_answered() {
     for (answers, patience, gap) in
-        [(1, NEVER, 1.0), (99, NEVER, 5.0), (99, 0.5, 1.0), (9, 60.0, 200.0), (0, 2.0, 1.0), (0, NEVER, 20.0)]
+        [(1, NEVER, 1.0), (99, NEVER, 5.0), (9, 60.0, 200.0), (0, 2.0, 1.0), (0, NEVER, 20.0)]
     {
-        let mut upstream = Upstream::after(answers, patience);
-        let lost = upstream.calls_until_avoided(gap);
-        assert!((3..=10).contains(&lost), "{lost} calls after {answers} answers, {patience} s, {gap} s");
+        let lost = Upstream { patience, ..Upstream::after(answers) }.calls_until_avoided(gap);
+        assert!((2..=10).contains(&lost), "{lost} calls after {answers} answers, {patience} s, {gap} s");
     }
-    assert!(Upstream { work: work(true, 10, false), ..Upstream::new(NEVER) }.calls_until_avoided(1.0) <= 10);
 }
 
 #[test]
-fn reasoning_a_long_input_and_a_burst_of_long_answers_are_no_hang() {
-    for (work, takes) in [(work(false, 10, true), 80.0), (work(false, 200_000, false), 35.0)] {
-        let mut upstream = Upstream { work, ..Upstream::after(99, NEVER) };
-        assert!((0..300).all(|_| upstream.call(1.0, takes)), "{work:?}");
+fn hard_questions_after_easy_ones_divert_nothing_and_cost_few_probes() {
+    for has_probes in [true, false] {
+        let mut upstream = Upstream { has_probes, ..Upstream::after(20) };
+        assert!((0..200).all(|_| upstream.call(3.0, 70.0)));
+        assert!(upstream.probes <= 5, "{}", upstream.probes);
     }
-    let mut upstream = Upstream::after(99, NEVER);
-    assert!((0..40).all(|_| upstream.call(0.01, 600.0)) && upstream.call(100.0, 0.1));
 }
 
 #[test]
-fn one_tenant_diverts_only_itself_and_two_divert_all() {
-    let mut upstream = Upstream::after(99, 30.0);
-    for (tenant, advice) in [("one", Suspicion::None), ("two", Suspicion::Avoid)] {
+fn probes_of_a_hang_are_few_and_bring_traffic_back_even_to_a_slower_upstream() {
+    let mut upstream = Upstream::after(99);
+    upstream.calls_until_avoided(1.0);
+    assert!((0..600).all(|_| !upstream.call(1.0, NEVER)) && upstream.probes < 40, "{}", upstream.probes);
+    upstream.probe_s = PROBE_S;
+    let last_diverted = (0..600).filter(|_| !upstream.call(1.0, 20.0)).max();
+    assert!(last_diverted < Some(21), "{last_diverted:?}");
+}
+
+#[test]
+fn without_probes_one_tenant_diverts_only_itself_and_two_divert_all() {
+    let mut upstream = Upstream { has_probes: false, patience: 20.0, ..Upstream::after(99) };
+    for (tenant, is_for_all) in [("one", false), ("two", true)] {
         upstream.tenant = tenant.parse().unwrap();
-        assert!((0..1_000).filter(|_| upstream.call(1.0, NEVER)).count() < 60);
-        assert_eq!(upstream.detector.suspicion(&"other".parse().unwrap(), at(upstream.now)), advice);
+        assert!((0..1_000).filter(|_| upstream.call(1.0, NEVER)).count() < 40);
+        assert_eq!(upstream.detector.is_avoided_by(&"other".parse().unwrap(), at(upstream.now)), is_for_all);
     }
+    assert!((0..600).filter(|_| !upstream.call(1.0, 0.1)).max() < Some(300));
 }
 
-#[test]
-fn trials_are_few_and_bring_traffic_back_even_to_a_slower_upstream() {
-    for (takes, within_s) in [(0.1, 21), (20.0, 200)] {
-        let mut upstream = Upstream::after(99, NEVER);
-        assert!((0..600).filter(|_| upstream.call(1.0, NEVER)).count() < 40);
-        let last_diverted = (0..600).filter(|_| !upstream.call(1.0, takes)).max();
-        assert!(last_diverted < Some(within_s), "{last_diverted:?}");
-    }
-}
-
-/// An upstream that has an alternative. Times are in seconds.
-struct Upstream {
+/// An edge's view of an upstream that has an alternative. Times are in seconds.
+pub(crate) struct Upstream {
     detector: SilenceDetector,
-    /// By their end and their start.
-    open: BTreeMap<(Mono, Mono), (SilenceTicket, WaitOutcome)>,
-    now: f64,
+    /// By their time and their number.
+    events: BTreeMap<(Mono, u32), Event>,
+    scheduled: u32,
+    pub(crate) now: f64,
     patience: f64,
-    tenant: TenantName,
-    work: CallWork,
+    pub(crate) tenant: TenantName,
+    has_probes: bool,
+    pub(crate) probe_s: f64,
+    pub(crate) probes: u32,
+}
+
+enum Event {
+    CallEnds(SilenceTicket, WaitOutcome),
+    /// With the time at which a call asked for it.
+    ProbeIsDue(Mono),
+    ProbeIsAnswered,
+}
+
+impl Default for Upstream {
+    fn default() -> Self {
+        Self {
+            detector: SilenceDetector::default(),
+            events: BTreeMap::new(),
+            scheduled: 0,
+            now: 0.0,
+            patience: NEVER,
+            tenant: "one".parse().unwrap(),
+            has_probes: true,
+            probe_s: PROBE_S,
+            probes: 0,
+        }
+    }
 }
 
 impl Upstream {
-    fn new(patience: f64) -> Self {
-        Self {
-            detector: SilenceDetector::default(),
-            open: BTreeMap::new(),
-            now: 0.0,
-            patience,
-            tenant: "one".parse().unwrap(),
-            work: work(false, 10, false),
-        }
-    }
-
-    fn after(quick_answers: u32, patience: f64) -> Self {
-        let mut upstream = Self::new(patience);
+    fn after(quick_answers: u32) -> Self {
+        let mut upstream = Self::default();
         assert!((0..quick_answers).all(|_| upstream.call(1.0, 0.05)));
-        upstream.now += 1.0;
         upstream
     }
 
     /// Offers a call after `gap`. Returns whether the upstream gets it.
-    fn call(&mut self, gap: f64, takes: f64) -> bool {
+    pub(crate) fn call(&mut self, gap: f64, takes: f64) -> bool {
         self.now += gap;
         let now = at(self.now);
-        while let Some(entry) = self.open.first_entry().filter(|entry| entry.key().0 <= now) {
-            let ((ended, _began), (ticket, outcome)) = entry.remove_entry();
-            self.detector.end(ticket, outcome, ended);
+        while let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= now) {
+            match entry.remove_entry() {
+                ((ended, _), Event::CallEnds(ticket, outcome)) => self.detector.end(ticket, outcome, ended),
+                ((due, _), Event::ProbeIsDue(asked)) => {
+                    if self.detector.begin_probe(asked, Duration::from_secs(5), due) {
+                        self.probes += 1;
+                        self.schedule(due + Duration::from_secs_f64(self.probe_s), Event::ProbeIsAnswered);
+                    }
+                }
+                ((ended, _), Event::ProbeIsAnswered) => self.detector.end_probe(WaitOutcome::Answered, ended),
+            }
         }
-        if self.detector.suspicion(&self.tenant, now) == Suspicion::Avoid {
-            self.detector.record_diverted();
-            return false;
+        let is_sent = !self.detector.is_avoided_by(&self.tenant, now);
+        if let Some(due) =
+            self.has_probes.then(|| self.detector.take_probe(Duration::from_secs(2), now)).flatten()
+        {
+            self.schedule(due, Event::ProbeIsDue(now));
         }
-        let ticket = self.detector.begin(&self.tenant, self.work, now);
-        let answered = at(self.now + takes);
-        let left = at(self.now + self.patience).min(ticket.trial_deadline().unwrap_or(Mono::FAR));
-        let outcome = if answered < left { WaitOutcome::Answered } else { WaitOutcome::Abandoned };
-        self.open.insert((answered.min(left), now), (ticket, outcome));
-        true
+        if is_sent {
+            let ticket = self.detector.begin(&self.tenant, CallWork::new(false, Tokens(10), false), now);
+            let outcome = if takes < self.patience { WaitOutcome::Answered } else { WaitOutcome::Abandoned };
+            self.schedule(at(self.now + takes.min(self.patience)), Event::CallEnds(ticket, outcome));
+        }
+        is_sent
     }
 
+    /// Lets the upstream hang, with the calls that it has.
     fn calls_until_avoided(&mut self, gap: f64) -> u32 {
+        self.events.retain(|(ends, _), _event| *ends <= at(self.now + 0.1));
+        self.probe_s = NEVER;
         (0..9_999).find(|_| !self.call(gap, NEVER)).unwrap()
     }
+
+    fn schedule(&mut self, at: Mono, event: Event) {
+        self.scheduled += 1;
+        self.events.insert((at, self.scheduled), event);
+    }
 }
 
-fn work(is_stream: bool, input: u64, reasons: bool) -> CallWork {
-    CallWork::new(is_stream, Tokens(input), None, reasons)
-}
-
-fn at(seconds: f64) -> Mono {
+pub(crate) fn at(seconds: f64) -> Mono {
     Mono::ZERO + Duration::from_secs_f64(seconds)
 }

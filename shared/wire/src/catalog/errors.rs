@@ -67,8 +67,8 @@ meanings! {
     ModelMissing = "model_missing", UpstreamError;
     /// The key has reached a rate limit of the model.
     RateLimited = "upstream_rate_limited", UpstreamRateLimited;
-    /// The account has reached a quota of all its models.
-    QuotaExhausted = "quota_exhausted", UpstreamRateLimited;
+    /// The account has no credit or quota left.
+    QuotaExhausted = "quota_exhausted", UpstreamAuth;
     /// The key is invalid, or its account may not call.
     KeyRejected = "upstream_auth", UpstreamAuth;
     /// The upstream is busy.

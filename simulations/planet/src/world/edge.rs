@@ -168,7 +168,7 @@ impl PlanetWorld<'_> {
 
     pub(super) fn tick_edge(&mut self, edge: usize, reports: bool) {
         let PlanetEdge { router, schedule, .. } = &mut self.edges[edge];
-        let actions = router.tick(schedule, self.now, self.rng.u64(..));
+        let actions = router.tick(schedule, None, self.now, self.rng.u64(..));
         if self.fault != PlanetFault::None && router.status(site(STRUCK)) == Some(SiteStatus::Down) {
             self.figures.detected.entry(edge).or_insert(self.now);
         }

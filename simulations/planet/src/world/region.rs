@@ -125,7 +125,7 @@ impl<'a> PlanetWorld<'a> {
             && let Some((_, job)) = server.decoding.pop_front()
         {
             done = job.flight;
-            replicas.end(job.seat);
+            replicas.end(job.seat, self.now);
         }
         if let Some((_, mut job)) = server.prefilling.take_if(|(until, _)| *until <= now) {
             replicas.record(
@@ -140,7 +140,7 @@ impl<'a> PlanetWorld<'a> {
                     self.agenda
                         .push(server.decode(job, slowdown, now), PlanetEvent::Wake { region, replica });
                 }
-                None => replicas.end(job.seat),
+                None => replicas.end(job.seat, self.now),
             }
         }
         if let Some((until, input, cached)) = server.begin(slowdown, now) {
@@ -155,7 +155,7 @@ impl<'a> PlanetWorld<'a> {
     pub(super) fn cancel(&mut self, region: usize, flight: u64) {
         if let Some(job) = self.regions[region].servers.iter_mut().find_map(|server| server.cancel(flight)) {
             let replica = job.seat.replica();
-            self.regions[region].replicas.end(job.seat);
+            self.regions[region].replicas.end(job.seat, self.now);
             self.wake(region, replica);
         }
     }
@@ -205,7 +205,7 @@ impl<'a> PlanetWorld<'a> {
             for replica in (0..self.planet.replicas[region]).filter(|replica| fault.is_dead(region, *replica))
             {
                 for job in std::mem::take(&mut self.regions[region].servers[replica]).into_jobs() {
-                    self.regions[region].replicas.end(job.seat);
+                    self.regions[region].replicas.end(job.seat, self.now);
                     job.flight.into_iter().for_each(|id| self.tell(id, AttemptReply::Error));
                 }
             }
@@ -249,7 +249,7 @@ impl<'a> PlanetWorld<'a> {
         let replica = job.seat.replica();
         if self.fault.is_dead(region, replica) {
             replicas.record(&mut job.seat, BreakerOutcome::Unreachable, self.now, self.rng.u64(..));
-            replicas.end(job.seat);
+            replicas.end(job.seat, self.now);
             return false;
         }
         servers[replica].queue.push_back(job);

@@ -37,7 +37,7 @@ pub async fn generate(
         let form = MultipartForm::of_recording(model.name.as_str(), silence(model.schema.wav));
         convert::read_multipart(&target, form).await.map_err(describe)?
     } else {
-        let Some(call) = super::text_call(model, operation) else { return Ok(None) };
+        let Some((call, _target)) = super::text_call(&model.name, operation) else { return Ok(None) };
         call
     };
     let written = super::serialize(&call, model).map_err(describe)?;

@@ -47,7 +47,18 @@ pub(super) const KNOWN: &[KnownError] = &[
         ContentFiltered,
         &["content_filter", "content_policy_violation", "ContentFiltered", "ResponsibleAIPolicyViolation"],
     ),
-    code(QuotaExhausted, &["insufficient_quota", "billing_hard_limit_reached"]),
+    code(
+        QuotaExhausted,
+        &[
+            "insufficient_quota",
+            "billing_hard_limit_reached",
+            "billing_error",
+            "billing_not_active",
+            "Arrearage",
+            "BILLING_DISABLED",
+            "exceeded_current_quota_error",
+        ],
+    ),
     // OpenAI and Azure: the key is valid, but not for this operation.
     words(
         Forbidden,
@@ -63,19 +74,15 @@ pub(super) const KNOWN: &[KnownError] = &[
         &[
             "invalid_api_key",
             "authentication_error",
-            "billing_error",
-            "billing_not_active",
             "account_deactivated",
             "access_terminated",
             "organization_restricted",
-            "Arrearage",
             "unsupported_country_region_territory",
             "UNAUTHENTICATED",
             "API_KEY_INVALID",
             "API_KEY_EXPIRED",
             "API_KEY_SERVICE_BLOCKED",
             "API_KEY_IP_ADDRESS_BLOCKED",
-            "BILLING_DISABLED",
             "CONSUMER_SUSPENDED",
         ],
     ),
@@ -86,13 +93,19 @@ pub(super) const KNOWN: &[KnownError] = &[
     // OpenRouter: the balance does not cover this request's input or output limit.
     words(Forbidden, 402..=402, &[&["fewer max_tokens"], &["prompt tokens limit exceeded"]]),
     words(ContentFiltered, 403..=403, &[&["moderation", "flagged"]]),
+    // Anthropic and OpenRouter
+    words(
+        QuotaExhausted,
+        400..=403,
+        &[&["credit balance is too low"], &["api usage limits"], &["key limit exceeded"]],
+    ),
+    // Anthropic, for an account with zero data retention at a model that needs some.
+    words(Forbidden, 400..=400, &[&["must have data retention"], &["requires data retention"]]),
     words(
         KeyRejected,
         400..=403,
         &[
             // Anthropic
-            &["credit balance is too low"],
-            &["api usage limits"],
             &["organization has been disabled"],
             // Google
             &["user location is not supported"],
@@ -103,9 +116,8 @@ pub(super) const KNOWN: &[KnownError] = &[
             &["security token included in the request is"],
             &["request signature we calculated does not match"],
             &["make sure your api key is valid"],
-            // xAI and OpenRouter
+            // xAI
             &["incorrect api key provided"],
-            &["key limit exceeded"],
         ],
     ),
     // Google's status for an account without billing or outside its regions, but also for a file that is not ready.

@@ -54,17 +54,19 @@ impl UpstreamAttempt<'_> {
         if meaning.is_none() && matches!(status, 404 | 405) && upstream.basic_check.is_some() {
             return FailureVerdict { health: HealthSignal::ModelMissing, ..verdict };
         }
-        // A key may lack the scope of a passthrough route, and be good for the provider's models.
-        if verdict.health == HealthSignal::AuthRejected && self.call.passthrough().is_some() {
-            return FailureVerdict { health: HealthSignal::ModelForbidden, ..verdict };
-        }
-        // An MCP server may refuse one tool or resource to a key that is good for the others.
-        if verdict.health == HealthSignal::AuthRejected && self.call.mcp().is_some() && self.call.takes_slot()
-        {
+        // A key may lack the scope of a passthrough route, or an MCP server refuse it one tool, and be good for the rest.
+        let is_partial =
+            self.call.passthrough().is_some() || (self.call.mcp().is_some() && self.call.takes_slot());
+        if is_partial && (verdict.health == HealthSignal::AuthRejected || status == 402) {
             return FailureVerdict { health: HealthSignal::ModelForbidden, ..verdict };
         }
         verdict
     }
+}
+
+/// Whether a rate limit concerns only the requests that have a schema, as one of Anthropic's does.
+pub(super) fn limits_only_schemas(body: &[u8]) -> bool {
+    String::from_utf8_lossy(body).contains("schema_compilation_rate_limit_exceeded")
 }
 
 /// An error body in no known format, as a message that patterns can match. It is shown to nobody.

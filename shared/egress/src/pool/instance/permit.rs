@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Mono, Name, Priority, RequestId, ServiceTier, TenantName, Usage};
+use base::{Code, Mono, Name, Priority, RequestId, ServiceTier, TenantName, Tokens, Usage};
 use http::HeaderMap;
 use upstream::{
-    BreakerOutcome, FailureVerdict, HealthSignal, InstanceTicket, ModelSpeed, ProviderQuota, ReplicaBalancer,
-    ReplicaTicket, ServerLoad, TripReason,
+    BreakerOutcome, FailureVerdict, HealthSignal, InstanceTicket, ModelSpeed, ProviderQuota, QueuePlace,
+    ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
 };
 use wire::call::ServeAt;
 
@@ -36,7 +36,10 @@ pub(crate) struct InstancePermit {
     health: HealthSignal,
     /// `Some` until drop.
     replica_ticket: Option<ReplicaTicket>,
+    /// Set at a replica whose limit is learned, with whether a probe should follow the call.
+    place: Option<(QueuePlace, bool)>,
     started: Mono,
+    input: Tokens,
     is_prompt: bool,
     is_probe: bool,
     /// Whether the call's duration says nothing about the model's speed.
@@ -85,7 +88,7 @@ impl InstancePermit {
         request: SlotRequest<'_>,
     ) -> Option<Box<Self>> {
         let Some((ticket, key)) = instance.admit(&shared.options.limits, request, now) else {
-            replicas.end(replica_ticket);
+            replicas.end(replica_ticket, now);
             return None;
         };
         let share =
@@ -100,6 +103,9 @@ impl InstancePermit {
         if !is_prompt {
             replicas.mark_non_streaming(&mut replica_ticket, now);
         }
+        let is_counted = instance.spec.learns_limit() && request.call.key != Name::mesh();
+        let place =
+            is_counted.then(|| replicas.add_to_flow(&mut replica_ticket, request.flow(), now)).flatten();
         let instance = Arc::clone(instance);
         let queue = Arc::clone(queue);
         let shared = Arc::clone(shared);
@@ -113,7 +119,9 @@ impl InstancePermit {
             share,
             health: HealthSignal::Unknown,
             replica_ticket: Some(replica_ticket),
+            place,
             started: now,
+            input: request.call.input,
             is_prompt,
             is_probe: false,
             only_tokenizes: request.call.only_tokenizes(),
@@ -157,6 +165,14 @@ impl InstancePermit {
     /// Marks the call as a health check. A server that rejects it as invalid still counts as alive.
     pub(crate) const fn mark_probe(&mut self, may_queue: bool) {
         (self.is_probe, self.may_queue) = (true, may_queue);
+    }
+
+    pub(crate) fn queue_place(&self) -> Option<QueuePlace> {
+        self.place.as_ref().map(|(place, _needs_probe)| place.clone())
+    }
+
+    pub(crate) const fn needs_queue_probe(&self) -> bool {
+        matches!(self.place, Some((_, true)))
     }
 
     pub(crate) const fn watches_output(&self) -> bool {
@@ -204,13 +220,14 @@ impl InstancePermit {
             | HealthSignal::RateLimited(Some(_))
             | HealthSignal::AccountLimited(Some(_)) => Some(BreakerOutcome::Responded(Duration::ZERO)),
             HealthSignal::ModelMissing => self.is_probe.then_some(BreakerOutcome::Failed),
-            HealthSignal::Unknown | HealthSignal::RateLimited(None) | HealthSignal::AccountLimited(None) => {
+            HealthSignal::Unknown | HealthSignal::RateLimited(None) => {
                 self.is_probe.then(|| self.success_outcome(now))
             }
             HealthSignal::Busy => None,
             HealthSignal::TimedOut => Some(BreakerOutcome::TimedOut),
             HealthSignal::Failed
             | HealthSignal::AuthRejected
+            | HealthSignal::AccountLimited(None)
             | HealthSignal::ModelForbidden
             | HealthSignal::Broken => Some(BreakerOutcome::Failed),
         }
@@ -244,16 +261,15 @@ impl InstancePermit {
                 }
                 let is_retry = failures.is_retry(index, self.request) && self.is_repeat;
                 let counts = failures.record_failure(index, &self.tenant, now) && !is_retry;
-                let breaker = replicas.breaker(index)?;
-                if !counts && !self.is_probe && (has_probe || breaker.tripped().is_none()) {
+                if !counts && !self.is_probe && (has_probe || replicas.breaker(index)?.tripped().is_none()) {
                     if !is_retry {
-                        breaker.mark_suspect(now);
+                        replicas.mark_suspect(index, now);
                     }
                     return None;
                 }
             }
             None if self.health == HealthSignal::ModelMissing && has_probe => {
-                replicas.breaker(index)?.mark_suspect(now);
+                replicas.mark_suspect(index, now);
             }
             Some(BreakerOutcome::Responded(_))
                 if self.is_probe
@@ -264,7 +280,7 @@ impl InstancePermit {
                 return Some(BreakerOutcome::Failed);
             }
             None if was_abandoned && has_probe && !self.is_verification => {
-                return replicas.breaker(index)?.mark_suspect(now).then_some(BreakerOutcome::TimedOut);
+                return replicas.mark_suspect(index, now).then_some(BreakerOutcome::TimedOut);
             }
             Some(BreakerOutcome::Responded(_))
                 if self.is_probe && replicas.breaker(index)?.tripped() == Some(TripReason::Slow) =>
@@ -288,16 +304,17 @@ impl InstancePermit {
         // An error may echo client input, so one error alone must not eject the last replica while it serves other
         // tenants.
         let is_broken = health == HealthSignal::Broken
-            && (replicas.has_alternative(now) || !replicas.tenant_failures.serves_others(&self.tenant, now));
+            && (replicas.has_alternative() || !replicas.tenant_failures.serves_others(&self.tenant, now));
         let breaker = replicas.breaker(replica_ticket.replica())?;
         let was_in_service = breaker.tripped().is_none();
         match outcome {
             Some(_) if is_broken && was_in_service => breaker.open(TripReason::Broken, now, jitter(now)),
             Some(outcome) => replicas.record(&mut replica_ticket, outcome, now, jitter(now)),
-            None => breaker.abandon(replica_ticket.generation(), now),
+            None if breaker.is_current(self.started) => breaker.request_probe(now),
+            None => {}
         }
         self.shared.prefixes.load_changed(&replica_ticket);
-        replicas.end(replica_ticket);
+        replicas.end(replica_ticket, now);
         if let Some(is_empty) = self.is_empty.filter(|_| !self.is_probe) {
             replicas.record_answer(self.instance.index(), &self.tenant, is_empty, now, jitter(now));
         }
@@ -335,7 +352,7 @@ impl InstancePermit {
         }
         self.has_response = true;
         if let Some(key) = &self.key {
-            key.record_response();
+            key.record_response(now);
         }
     }
 
@@ -420,8 +437,7 @@ impl InstancePermit {
         };
         let mut replicas = self.instance.balancer().lock();
         let is_given_up = matches!(self.health, HealthSignal::Unknown | HealthSignal::TimedOut);
-        let spec = &self.instance.spec;
-        let is_learned = spec.has_slots() && spec.limits.concurrency.is_none();
+        let is_learned = self.instance.spec.learns_limit();
         if self.health == HealthSignal::Good {
             if let Some(timing) = replicas.learn(ticket, usage, now).filter(|_| is_learned) {
                 self.shared.prefixes.share_timing(ticket, timing);
@@ -464,7 +480,7 @@ impl Drop for InstancePermit {
         if let Some(ticket) = &mut self.ticket {
             let mut state = self.instance.runtime.state.lock();
             state.end_stream(ticket);
-            state.end(health, now);
+            state.end(health, self.input, now);
         }
         self.share = None;
         match &self.key {

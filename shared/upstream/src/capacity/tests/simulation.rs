@@ -11,6 +11,8 @@ use crate::speed::rounded;
 use crate::{Availability, ServerLoad};
 
 const PREFILL_S: f64 = 0.1;
+const PROBE_S: f64 = 0.03;
+const TICK_S: f64 = 0.5;
 
 /// The best evidence that a server gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,7 @@ pub(super) struct Setup {
     pub(super) workers: usize,
     /// Each worker's slots in the first third of the run, and later.
     pub(super) slots: [usize; 2],
+    /// How many times longer the clients' calls take later.
     pub(super) later_slowdown: f64,
     /// The share by which each running call slows all.
     pub(super) batch_cost: f64,
@@ -73,6 +76,8 @@ pub(super) struct Outcome {
     pub(super) calls: f64,
     /// The share of the time in which calls waited at the gateway.
     pub(super) held_share: f64,
+    /// The last time at which they did.
+    pub(super) last_held: f64,
 }
 
 struct Call {
@@ -80,6 +85,8 @@ struct Call {
     sent: f64,
     length: f64,
     first_token: Option<Duration>,
+    /// The start of a probe.
+    probe: Option<Mono>,
 }
 
 #[derive(Default)]
@@ -109,17 +116,17 @@ pub(super) fn simulate(setup: Setup, capacity: Option<CapacityEstimator>) -> Out
         Run { setup, time: 0.0, capacity, workers, calls: 0, held: 0, sent: 0, outcome: Outcome::default() };
     let mut arrivals = 0;
     let mut next_arrival = 0.0;
-    let mut next_second = 1.0_f64;
+    let mut next_tick = TICK_S;
     while run.time < setup.seconds {
         let has_client = run.held + run.calls < setup.clients;
-        run.work(if has_client { next_second.min(next_arrival) } else { next_second });
+        run.work(if has_client { next_tick.min(next_arrival) } else { next_tick });
         if has_client && run.time >= next_arrival {
             arrivals += 1;
             next_arrival = run.time - run.random(arrivals, 0).ln() / setup.rate;
             run.held += 1;
         }
-        if run.time >= next_second {
-            next_second += 1.0;
+        if run.time >= next_tick {
+            next_tick += TICK_S;
             run.tick();
         }
         while run.held > 0
@@ -157,22 +164,29 @@ impl Run {
                 sent: self.time,
                 length,
                 first_token: None,
+                probe: None,
             });
         }
     }
 
     /// Runs the workers until their next event, or at most `until`.
     fn work(&mut self, until: f64) {
-        let Setup { batch_cost, later_slowdown, seconds, .. } = self.setup;
-        let slots = self.slots();
-        let slowdown = if self.time < seconds / 3.0 { 1.0 } else { later_slowdown };
+        let Setup { batch_cost, seconds, .. } = self.setup;
+        let (slots, slowdown) = (self.slots(), self.slowdown());
         let speed = |worker: &Worker| 1.0 / slowdown / (1.0 + batch_cost * worker.running.len() as f64);
         let mut next = (until.max(self.time), None);
         for (index, worker) in self.workers.iter_mut().enumerate() {
             while worker.running.len() < slots
                 && let Some(call) = worker.waiting.pop_front()
             {
-                worker.run(if self.setup.signal == Signal::Streams { PREFILL_S } else { call.length }, call);
+                worker.run(
+                    if self.setup.signal == Signal::Streams {
+                        PREFILL_S.min(call.length)
+                    } else {
+                        call.length
+                    },
+                    call,
+                );
             }
             if let Some((due, _)) = worker.running.front() {
                 let at = self.time + (due - worker.progress).max(0.0) / speed(worker);
@@ -186,6 +200,9 @@ impl Run {
             self.outcome.throughput += progress * worker.running.len() as f64;
         }
         self.time = next.0;
+        if self.held > 0 {
+            self.outcome.last_held = self.time;
+        }
         self.outcome.held_share += f64::from(self.held > 0) * elapsed / seconds;
         if self.time > seconds * 2.0 / 3.0 {
             self.outcome.calls += f64::from(self.calls) * elapsed * 3.0 / seconds;
@@ -198,6 +215,9 @@ impl Run {
     fn respond(&mut self, index: usize) {
         let now = self.now();
         let (_, call) = self.workers[index].running.pop_front().unwrap();
+        if let Some((sent, capacity)) = call.probe.zip(self.capacity.as_mut()) {
+            return capacity.end_probe(sent, true, now);
+        }
         let took = Duration::from_secs_f64(self.time - call.sent);
         let decode = call.length - PREFILL_S;
         if self.setup.signal == Signal::Streams && call.first_token.is_none() {
@@ -210,13 +230,22 @@ impl Run {
                 TimingSample::new(call.calls, call.first_token, took, Tokens(100), Tokens(output.into())),
                 now,
             );
+            capacity.on_end(self.calls, now);
         }
     }
 
-    /// Reads the gauges, and ends the calls whose clients have given up.
+    /// Reads the gauges, sends a probe that is due, and ends the calls whose clients have given up.
     fn tick(&mut self) {
         let now = self.now();
+        let probed = rounded(self.random(self.sent, 5) * 1e6) as usize % self.setup.workers;
+        let length = PROBE_S / self.slowdown();
         let Some(capacity) = &mut self.capacity else { return };
+        capacity.tick(self.calls, now);
+        if capacity.is_probe_due(self.calls, now) {
+            capacity.begin_probe(self.calls, now);
+            let probe = Call { calls: 0, sent: self.time, length, first_token: None, probe: Some(now) };
+            self.workers[probed].waiting.push_back(probe);
+        }
         let worker = &mut self.workers[0];
         if self.setup.signal == Signal::Gauges {
             let [calls, waiting] =
@@ -226,6 +255,9 @@ impl Run {
         let Some(patience) = self.setup.patience else { return };
         let mut stays = |call: &Call| {
             let took = self.time - call.sent;
+            if call.probe.is_some() {
+                return true;
+            }
             if took > patience {
                 self.calls -= 1;
                 let waited = call.first_token.unwrap_or_else(|| Duration::from_secs_f64(took));
@@ -239,6 +271,10 @@ impl Run {
 
     fn slots(&self) -> usize {
         self.setup.slots[usize::from(self.time >= self.setup.seconds / 3.0)]
+    }
+
+    fn slowdown(&self) -> f64 {
+        if self.time < self.setup.seconds / 3.0 { 1.0 } else { self.setup.later_slowdown }
     }
 
     fn now(&self) -> Mono {
