@@ -37,6 +37,11 @@ pub enum Fault {
         /// Which.
         target: FaultTarget,
     },
+    /// A model server or provider behaves as its table `altered` says.
+    Alter {
+        /// Which.
+        target: FaultTarget,
+    },
     /// Links between two sides are cut.
     Partition {
         /// One side.
@@ -221,6 +226,7 @@ impl Fault {
             Self::PowerOff { .. } => "power_off",
             Self::Pause { .. } => "pause",
             Self::Hang { .. } => "hang",
+            Self::Alter { .. } => "alter",
             Self::Partition { .. } => "partition",
             Self::Degrade { .. } => "degrade",
             Self::CutRegion { .. } => "cut_region",
@@ -272,6 +278,7 @@ impl Fault {
             | Self::PowerOff { target, .. }
             | Self::Pause { target }
             | Self::Hang { target }
+            | Self::Alter { target }
             | Self::ClockStep { target, .. }
             | Self::Slow { target, .. }
             | Self::ClockSkew { target, .. }

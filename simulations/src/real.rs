@@ -235,6 +235,7 @@ fn possible(schedule: &Schedule, can: &Capabilities) -> (Schedule, Vec<String>) 
             | Fault::Crash { .. }
             | Fault::Pause { .. }
             | Fault::Hang { .. }
+            | Fault::Alter { .. }
             | Fault::Partition { .. }
             | Fault::Degrade { .. }
             | Fault::CutRegion { .. }

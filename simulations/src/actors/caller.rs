@@ -151,6 +151,7 @@ impl CallerActor {
             tenant: tenant.map(|tenant| tenant.name.clone()),
             most: tenant.is_none().then_some(most),
             tools,
+            prompt_words: self.setup.load.prompt_words,
             hang_up,
             timeout,
             idempotency_key,

@@ -38,6 +38,8 @@ use reply::{ChatReply, ParsedChatRequest};
 
 /// Requests that warm a cache.
 const COLD: u64 = 20;
+/// The delay of a late first token.
+const LATENESS: Duration = Duration::from_secs(4);
 /// Longer than any run.
 const FOR_EVER: Duration = Duration::from_secs(3_600);
 
@@ -59,6 +61,7 @@ struct ModelServerInner {
     account: Lock<ProviderAccount>,
     /// Requests until its cache is warm.
     cold: Lock<u64>,
+    is_altered: Lock<bool>,
     /// The number of processes that it has had.
     starts: Lock<u64>,
     /// Present if the server registers itself.
@@ -119,6 +122,7 @@ impl ModelServer {
             asked: Lock::default(),
             account: Lock::default(),
             cold: Lock::default(),
+            is_altered: Lock::default(),
             starts: Lock::default(),
             registrant: Lock::default(),
         }))
@@ -133,6 +137,17 @@ impl ModelServer {
     /// Stops or resumes all inference and tool calls.
     pub fn set_hung(&self, is_hung: bool) {
         self.0.capacity.set_hung(is_hung);
+    }
+
+    /// Switches between its usual and its altered behaviour.
+    pub fn set_altered(&self, is_altered: bool) {
+        if !std::mem::replace(&mut *self.0.is_altered.lock(), is_altered) && is_altered {
+            self.0.capacity.grow(self.0.spec.altered.more_slots);
+        }
+    }
+
+    fn does(&self) -> &ServerBehaviour {
+        if *self.0.is_altered.lock() { &self.0.spec.altered } else { &self.0.spec.does }
     }
 
     /// Starts its process, after killing the one that runs.
@@ -219,6 +234,7 @@ impl ModelServer {
             return Ok(plain(StatusCode::BAD_REQUEST, &error("invalid_request")));
         };
         ask.call = ask.call.or(named);
+        let refusal = InjectedRefusal::at_once(self.does(), by.as_ref(), ask.input);
         let entry = RequestLogEntry::new(
             &self.0.recorder,
             &self.0.spec.name,
@@ -226,6 +242,9 @@ impl ModelServer {
             &ask,
             self.0.spec.does.takes_copies,
         );
+        if let Some(refusal) = refusal {
+            return Ok(refusal.response(&entry));
+        }
         let mut response = self.complete(host, ask, entry).await?;
         if response.status().is_success() {
             response.headers_mut().extend(told);
@@ -245,13 +264,15 @@ impl ModelServer {
             return Ok(plain(StatusCode::BAD_REQUEST, &context_error(self.0.context)));
         }
         let mut random = self.random(ask.call);
-        let does = self.0.spec.does;
-        let mood = ResponsePlan::draw(&does, &mut random);
+        let does = self.does();
+        let mood = ResponsePlan::draw(does, &mut random);
         let tokens = does.tokens.draw(&mut random).min(ask.most).max(1);
+        let tokens = if does.says_nothing && !ask.stream { 0 } else { tokens };
+        let thinking = does.thinks.filter(|_| ask.most > 1).map(|time| time.draw(&mut random));
         let Some(mut slot) = self.0.capacity.acquire(host).await else {
             return Ok(InjectedRefusal::Error(StatusCode::SERVICE_UNAVAILABLE).response(&entry));
         };
-        slot.work(mood.first_token + self.warm()).await;
+        slot.work(mood.first_token + thinking.unwrap_or_default() + self.warm()).await;
         let forbidden =
             (does.forbids_tools && ask.tools).then_some(InjectedRefusal::Error(StatusCode::FORBIDDEN));
         if let Some(refusal) = forbidden.or(mood.refusal) {
@@ -259,7 +280,7 @@ impl ModelServer {
         }
         let reply = ChatReply::new(&self.0.spec.name, ask, tokens, mood.usage).with_cost(does.reports_cost);
         let mut response = if reply.is_stream() {
-            match Preamble::draw(&does, &mut random) {
+            match Preamble::draw(does, &mut random) {
                 Some(preamble) => preamble.respond(slot, reply, mood, entry),
                 None => streamed(slot, reply, mood, entry),
             }
@@ -322,7 +343,8 @@ impl ModelServer {
 
 impl ResponsePlan {
     fn draw(does: &ServerBehaviour, random: &mut Random) -> Self {
-        let first_token = does.first_token.draw(random);
+        let is_late = does.late.0 > 0 && does.late.draw(random);
+        let first_token = does.first_token.draw(random) + if is_late { LATENESS } else { Duration::ZERO };
         let per_s = if does.drip.draw(random) { 1 } else { does.tokens_per_s.draw(random).max(1) };
         let between = Duration::from_secs(1) / u32::try_from(per_s).unwrap_or(u32::MAX);
         let refusal = if does.too_many.draw(random) {
@@ -362,6 +384,17 @@ impl ResponsePlan {
 }
 
 impl InjectedRefusal {
+    /// The refusal of a request from the machine `by`, before it takes a slot.
+    fn at_once(does: &ServerBehaviour, by: Option<&String>, input: u64) -> Option<Self> {
+        if by.is_some_and(|by| does.forbids_machines.contains(by)) {
+            Some(Self::Error(StatusCode::FORBIDDEN))
+        } else if does.limits_input.is_some_and(|most| input > most) {
+            Some(Self::TooMany { retry_after: true })
+        } else {
+            does.unavailable.then_some(Self::Error(StatusCode::SERVICE_UNAVAILABLE))
+        }
+    }
+
     fn response(self, entry: &RequestLogEntry) -> Response<Body> {
         let (status, body) = match self {
             Self::TooMany { .. } => (StatusCode::TOO_MANY_REQUESTS, error("rate_limit_exceeded")),

@@ -261,6 +261,7 @@ impl FaultInjector {
             | Fault::Disk { .. }
             | Fault::Slow { .. }
             | Fault::Hang { .. }
+            | Fault::Alter { .. }
             | Fault::RaiseLevel { .. }
             | Fault::AddEdge { .. }
             | Fault::Transfer { .. }
@@ -312,6 +313,7 @@ impl FaultInjector {
             | Fault::Disk { .. }
             | Fault::Slow { .. }
             | Fault::Hang { .. }
+            | Fault::Alter { .. }
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }
             | Fault::RaiseLevel { .. }
@@ -330,7 +332,7 @@ impl FaultInjector {
         for name in machines {
             self.remake_disk(name);
             self.remake_speed(name);
-            self.remake_hang(name);
+            self.remake_server(name);
         }
     }
 
@@ -357,13 +359,13 @@ impl FaultInjector {
         self.ground().slow(name, times.unwrap_or(0));
     }
 
-    /// A model server hangs until the last such fault has healed, also across its restarts.
-    fn remake_hang(&self, name: &str) {
+    /// A model server hangs, or is altered, until the last such fault has healed, also across its restarts.
+    fn remake_server(&self, name: &str) {
         let Some(server) = self.0.servers.get(name) else { return };
-        let is_hung = self.0.state.lock().standing.values().any(|standing| {
-            matches!(standing.fault, Fault::Hang { .. }) && standing.machines.iter().any(|hung| hung == name)
-        });
-        server.set_hung(is_hung);
+        let state = self.0.state.lock();
+        let own = state.standing.values().filter(|standing| standing.machines.iter().any(|own| own == name));
+        server.set_hung(own.clone().any(|standing| matches!(standing.fault, Fault::Hang { .. })));
+        server.set_altered(own.clone().any(|standing| matches!(standing.fault, Fault::Alter { .. })));
     }
 
     fn remake_link(&self, pair: &LinkEnds) {
@@ -468,6 +470,7 @@ impl ActiveFault {
             | Fault::ClockStep { .. }
             | Fault::Slow { .. }
             | Fault::Hang { .. }
+            | Fault::Alter { .. }
             | Fault::ClockSkew { .. }
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }
@@ -528,6 +531,7 @@ impl ActiveFault {
             | Fault::ClockStep { .. }
             | Fault::Slow { .. }
             | Fault::Hang { .. }
+            | Fault::Alter { .. }
             | Fault::ClockSkew { .. }
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }

@@ -50,6 +50,9 @@ pub struct Crowd {
     /// Whether every second call offers a tool, even if those of other tenants do not.
     #[serde(default)]
     pub tools: bool,
+    /// Words that lengthen each of its prompts.
+    #[serde(default)]
+    pub prompt_words: usize,
     /// Callers who hang up.
     #[serde(default)]
     pub hang_up: DisconnectRates,
@@ -142,6 +145,7 @@ impl Crowd {
             burst_every: self.burst_every,
             bursts_during: self.bursts_during,
             tools: self.tools || load.tools,
+            prompt_words: self.prompt_words,
             timeouts: None,
             retries: 0,
             idempotent: Probability(0),

@@ -22,7 +22,7 @@ pub struct ExpectedLogLine {
 pub struct ExpectedDiversion {
     /// Calls that begin this long after the hang must be answered.
     pub within: DurationRange,
-    /// The most calls that the upstream may get while it hangs, including trials.
+    /// The most calls that the upstream may get while it hangs.
     pub max_calls: usize,
     /// It must have had three new calls this long after it resumed.
     pub returns_within: DurationRange,

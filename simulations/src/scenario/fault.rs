@@ -76,6 +76,7 @@ enum FaultKind {
     PowerOff,
     Pause,
     Hang,
+    Alter,
     Partition,
     Degrade,
     CutRegion,
@@ -173,7 +174,7 @@ impl FaultSpec {
             Fault::EndEdge { target, .. } if !target.is_edges(scenario) => {
                 Err(format!("{target} is not only edges; write an edge's name, any:edge or any-edge:REGION"))
             }
-            Fault::Hang { target } if !target.is_models(scenario) => Err(format!(
+            Fault::Hang { target } | Fault::Alter { target } if !target.is_models(scenario) => Err(format!(
                 "{target} is not only model servers; write a server's name, any:model or all:model, or pause a node"
             )),
             _ => Ok(()),
@@ -208,6 +209,7 @@ impl FaultSpec {
             FaultKind::PowerOff => Fault::PowerOff { target: target()?, torn: self.torn },
             FaultKind::Pause => Fault::Pause { target: target()? },
             FaultKind::Hang => Fault::Hang { target: target()? },
+            FaultKind::Alter => Fault::Alter { target: target()? },
             FaultKind::Partition => Fault::Partition { target: target()?, other, mode: self.mode },
             FaultKind::Degrade => Fault::Degrade { target: target()?, other, how: self.degrade(random) },
             FaultKind::CutRegion => Fault::CutRegion { region: region()?, mode: self.mode },

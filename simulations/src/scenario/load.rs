@@ -34,6 +34,8 @@ pub struct LoadSpec {
     pub models: Vec<String>,
     /// Every second call offers a tool.
     pub tools: bool,
+    /// Words that lengthen each prompt.
+    pub prompt_words: usize,
     /// The most tokens asked for.
     pub max_tokens: CountRange,
     /// Callers who hang up.
@@ -118,6 +120,7 @@ impl Default for LoadSpec {
             strict: Probability(500_000),
             models: Vec::new(),
             tools: false,
+            prompt_words: 0,
             max_tokens: CountRange { least: 4, most: 32 },
             hang_up: DisconnectRates::default(),
             timeouts: None,

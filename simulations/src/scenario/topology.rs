@@ -204,6 +204,9 @@ pub struct ServerSpec {
     /// What it does.
     #[serde(default)]
     pub does: ServerBehaviour,
+    /// What it does instead during a fault `alter`.
+    #[serde(default)]
+    pub altered: ServerBehaviour,
 }
 
 impl ServerSpec {
@@ -214,11 +217,26 @@ impl ServerSpec {
 }
 
 /// A model server's behaviour, sampled per request. Probabilities are fractions of one.
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent traits, which a scenario names")]
 pub struct ServerBehaviour {
     /// From the request to the first token.
     pub first_token: DurationRange,
+    /// The first token comes four seconds later.
+    pub late: Probability,
+    /// How long it thinks before the first token, unless one token is all that it may generate.
+    pub thinks: Option<DurationRange>,
+    /// In `altered`: the slots that the server gains for good.
+    pub more_slots: u16,
+    /// It answers 503 at once.
+    pub unavailable: bool,
+    /// It answers 429 to prompts of more tokens, as an account does whose limit of tokens is nearly reached.
+    pub limits_input: Option<u64>,
+    /// It answers 403 to these machines.
+    pub forbids_machines: Vec<String>,
+    /// Its whole answers end normally, without any text.
+    pub says_nothing: bool,
     /// Tokens of an answer, unless the caller's cap is lower.
     pub tokens: CountRange,
     /// Tokens per second after the first.
@@ -268,6 +286,13 @@ impl Default for ServerBehaviour {
     fn default() -> Self {
         Self {
             first_token: DurationRange::ms(30, 150),
+            late: Probability(0),
+            thinks: None,
+            more_slots: 0,
+            unavailable: false,
+            limits_input: None,
+            forbids_machines: Vec::new(),
+            says_nothing: false,
             tokens: CountRange { least: 3, most: 12 },
             tokens_per_s: CountRange { least: 40, most: 120 },
             too_many: Probability(0),

@@ -33,7 +33,7 @@ pub(super) const FIELDS: &[Field] = fields! {
     "each": OneOf(&["user"]);
     /// With `model`: pays only for the copies that the model gets as shadow traffic. Strict only. Default: `false`.
     "shadow": BOOLEAN;
-    /// With `provider`: counts only attempts that produced no response. Default: `false`.
+    /// With `provider`: counts only probes, and attempts that produced no response. Default: `false`.
     "overhead": BOOLEAN;
     /// `tokens` are input and output. `input_tokens` include cached ones.
     "unit": Required(&OneOf(&["usd", "requests", "tokens", "input_tokens", "output_tokens"]));

@@ -108,11 +108,11 @@ section! {
     /// `least_outstanding` the fewest requests in flight, and `headroom` the most free GPU memory. `weighted` is
     /// random.
     balance: or_shown(choice!(BalancePolicy, "a load balancing policy", one_of), BalancePolicy::default());
-    /// Limit for the 99th percentile of TTFT, of a replica and of a model in a route.
+    /// The TTFT beyond which a replica, or a model in a route, is slow.
     slow_ms: or_shown(POSITIVE, ServingPolicy::default().slow_ms);
     /// Sends a second copy of a late request to another region.
     hedge: or_shown(FLAG, ServingPolicy::default().hedge);
-    /// Active health checks of idle and failed replicas.
+    /// Requests of one token that check idle or failed replicas, and silent or slow providers.
     probe: or_shown(FLAG, ServingPolicy::default().probe);
     /// The servers load a model when a request names it, so health checks send no inference. Default: detected.
     on_demand: optional(FLAG);

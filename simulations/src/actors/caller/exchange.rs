@@ -35,6 +35,7 @@ pub(super) struct CallerRequest {
     pub(super) most: Option<u64>,
     /// Whether a tool is offered.
     pub(super) tools: bool,
+    pub(super) prompt_words: usize,
     pub(super) hang_up: DisconnectPoint,
     /// The header and the length of a timeout that the request sets.
     pub(super) timeout: Option<(&'static str, Duration)>,
@@ -80,7 +81,7 @@ impl CallerRequest {
         let mut body = json!({
             "model": call.model,
             "stream": call.stream,
-            "messages": [{"role": "user", "content": format!("{name}: where are you?")}],
+            "messages": [{"role": "user", "content": format!("{name}: where are you?{}", " now".repeat(self.prompt_words))}],
         });
         if let (Some(body), Some(most)) = (body.as_object_mut(), self.most) {
             body.insert("max_tokens".to_owned(), most.into());

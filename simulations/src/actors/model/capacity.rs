@@ -44,6 +44,12 @@ impl ServerCapacity {
         })
     }
 
+    /// Adds slots for good.
+    pub(super) fn grow(&self, slots: u16) {
+        self.slots.add_permits(slots.into());
+        self.admitted.add_permits(slots.into());
+    }
+
     pub(super) fn set_hung(&self, is_hung: bool) {
         self.is_hung.send_replace(is_hung);
     }

@@ -23,7 +23,7 @@ pub(super) struct ParsedChatRequest {
     prefill: Option<String>,
     /// The placeholder of an address in the prompt, with the space before it. The answer repeats it.
     placeholder: String,
-    stream: bool,
+    pub(super) stream: bool,
     include_usage: bool,
 }
 
@@ -136,6 +136,10 @@ impl ChatReply {
         });
         if let (Some(answer), Some(usage)) = (answer.as_object_mut(), self.usage()) {
             answer.insert("usage".to_owned(), usage_json(usage, self.prices));
+        }
+        // An answer without text names its call elsewhere.
+        if let Some(answer) = answer.as_object_mut().filter(|_| self.tokens == 0) {
+            answer.insert("system_fingerprint".to_owned(), self.token(0).into());
         }
         answer
     }
