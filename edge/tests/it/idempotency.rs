@@ -55,7 +55,8 @@ async fn other_tenants_open_streams_do_not_prevent_a_replay() {
     let paid = complete(&own, keyed(&own, 0, true)).await;
 
     assert!(complete(&own, keyed(&own, 0, true)).await.body == paid.body);
-    assert_eq!(server.requests().len(), 37);
+    // The burst is also probed.
+    assert_eq!(server.requests().iter().filter(|request| request["stream"] == true).count(), 37);
 }
 
 /// An edge without central, whose tenants all let it decide their keys.

@@ -21,7 +21,7 @@ use crate::convert::{ParsedCall, probe};
 /// The consecutive results after which calls try a model last: refusals, a provider's server errors through all relays
 /// (each of which has a circuit breaker of its own), and empty answers.
 const REFUSALS: (TripReason, u32) = (TripReason::Denied, 3);
-const RELAYED_ERRORS: (TripReason, u32) = (TripReason::Consecutive, 3);
+const RELAYED_ERRORS: (TripReason, u32) = (TripReason::SiteDown, 3);
 const EMPTY_ANSWERS: (TripReason, u32) = (TripReason::Empty, 5);
 /// How long after a failure a model is no alternative to a slow one.
 const FAILED_FOR: Duration = Duration::from_secs(5);

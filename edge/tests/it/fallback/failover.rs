@@ -224,21 +224,39 @@ async fn a_slow_model_is_tried_last_unless_it_reasons_or_nothing_else_serves() {
     let caller = world.caller();
     let late_calls = async |more: &str| {
         let body = chat("all", 1, more);
-        for _call in 0..3 {
+        for _call in 0..8 {
             assert_eq!(caller.chat(body.clone()).await.status, 200);
         }
     };
     late_calls("").await;
     late_calls(r#","stream":true,"reasoning_effort":"high""#).await;
     late_calls(r#","stream":true"#).await;
-    assert_eq!(asked(&servers), [9, 0]);
-    let stream = chat("all", 1, r#","stream":true"#);
-    assert_eq!((caller.chat(stream.clone()).await.status.as_u16(), asked(&servers)), (200, vec![9, 1]));
+    assert_eq!(asked(&servers), [24, 0]);
+    stream_until_diverted(&world, &servers[1]).await;
     servers[1].does(Behaviour::Fail(500, "{}"));
-    for _call in 0..2 {
-        assert_eq!(caller.chat(stream.clone()).await.status, 200);
+    let before = asked(&servers)[0];
+    late_calls(r#","stream":true"#).await;
+    assert_eq!(asked(&servers)[0], before + 8);
+}
+
+/// REQ RES-1
+#[tokio::test]
+async fn probes_without_a_clients_words_confirm_that_a_model_is_slow() {
+    let (world, servers) = start([("serving: {slow_ms: 1}", Behaviour::Slow), ("", WORDS)]).await;
+    stream_until_diverted(&world, &servers[1]).await;
+    let mut probes = servers[0].requests();
+    probes.retain(|request| !request.to_string().contains("word"));
+    assert!(probes.len() >= 2 && probes.iter().all(|probe| probe["max_tokens"] == 1), "{probes:?}");
+}
+
+async fn stream_until_diverted(world: &TestEdge, fallback: &MockServer) {
+    for _call in 0..200 {
+        assert_eq!(world.caller().chat(chat("all", 1, r#","stream":true"#)).await.status, 200);
+        if !fallback.requests().is_empty() {
+            return;
+        }
     }
-    assert_eq!(asked(&servers), [11, 2]);
+    panic!("no call was diverted");
 }
 
 /// REQ SB-7

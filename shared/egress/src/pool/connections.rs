@@ -108,13 +108,12 @@ impl crate::Egress {
         const RECENT: Duration = Duration::from_secs(300);
         let groups = self.shared.groups.load();
         let now = self.shared.host.now();
-        let errors = groups.values().flat_map(|group| &group.instances).filter_map(|instance| {
-            let pool = instance.connections().lock();
-            let (_at, error) = pool
-                .connect_error
-                .as_ref()
-                .filter(|(at, _error)| now < *at + RECENT && pool.answered <= *at)?;
-            Some((instance.spec.name.clone(), error.clone()))
+        let instances = || groups.values().flat_map(|group| &group.instances);
+        let errors = instances().filter_map(|instance| {
+            let (at, error) = instance.connections().lock().connect_error.clone()?;
+            let mut same = instances().filter(|other| other.spec.name == instance.spec.name);
+            (now < at + RECENT && same.all(|other| other.connections().lock().answered <= at))
+                .then(|| (instance.spec.name.clone(), error))
         });
         errors.collect()
     }

@@ -51,7 +51,7 @@ async fn an_answer_that_is_none_moves_the_call_on() {
 async fn a_stream_that_does_not_begin_moves_the_call_on() {
     let quota = "data: {\"error\":{\"message\":\"quota used up\",\"code\":\"insufficient_quota\"}}\n\n";
     let cases = [
-        (vec![chunk(quota), chunk(DONE), sent(LAST_CHUNK)], Code::UpstreamRateLimited),
+        (vec![chunk(quota), chunk(DONE), sent(LAST_CHUNK)], Code::UpstreamAuth),
         (vec![chunk(": busy\n\n"), sent(LAST_CHUNK)], Code::UpstreamInvalid),
         (vec![chunk("data: {}\n\n"), chunk(DONE), sent(LAST_CHUNK)], Code::UpstreamInvalid),
         (vec![chunk(USAGE), chunk(DONE), sent(LAST_CHUNK)], Code::UpstreamInvalid),

@@ -12,8 +12,9 @@ use super::*;
 use crate::UpstreamTls;
 
 const SECOND: Duration = Duration::from_secs(1);
+const OTHER_MODEL: &str = "other";
 
-/// An egress whose only upstream is an HTTP/2 server.
+/// An egress whose only upstream is an HTTP/2 server with two models.
 struct Fixture {
     host: Host,
     egress: Egress,
@@ -72,7 +73,8 @@ impl Fixture {
         let tls = Some(UpstreamTls::new(&host, authority.as_bytes()).unwrap());
         let egress = Egress::new(&host, EgressOptions { tls, ..options() });
         let unused = FakeUpstream::start(&net, |_request| Vec::new()).await;
-        egress.install(vec![Upstream { origin, ..upstream("a", &unused) }]);
+        let spec = Upstream { origin, ..upstream("a", &unused) };
+        egress.install(vec![Upstream { model: OTHER_MODEL.parse().unwrap(), ..spec.clone() }, spec]);
         Self { host, egress, server }
     }
 
@@ -96,6 +98,16 @@ impl Fixture {
     fn connections(&self) -> [usize; 2] {
         [&self.server.accepted, &self.server.closed].map(|count| count.load(Ordering::SeqCst))
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_models_of_a_server_share_its_connections() {
+    let world = Fixture::start(100, Duration::ZERO).await;
+    world.call(SECOND).await.unwrap();
+    let head = CallHead { model: OTHER_MODEL.parse().unwrap(), ..call(false) };
+    read(world.egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await.unwrap()).await;
+    world.host.sleep(SECOND * 20).await;
+    assert_eq!(world.connections(), [1, 0]);
 }
 
 #[tokio::test(start_paused = true)]

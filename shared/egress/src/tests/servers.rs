@@ -172,7 +172,7 @@ async fn new_calls_leave_a_silent_replica_and_waiting_ones_move_only_if_it_does_
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_trials_of_a_silent_replica_without_probes_are_answered_by_another() {
+async fn new_calls_leave_a_silent_replica_without_probes_after_two_minutes() {
     let pool = Pool::start(2, |spec| {
         take_turns(spec);
         spec.probe = None;
@@ -180,11 +180,11 @@ async fn the_trials_of_a_silent_replica_without_probes_are_answered_by_another()
     .await;
     pool.unanswered(20).await;
     pool.route(0, CHAT, Step::Hang);
-    let waiting = pool.unanswered(75).await;
-    assert!(waiting.iter().all(|second| *second < 10), "{waiting:?}");
+    let waiting = pool.unanswered(150).await;
+    assert!(waiting.last().is_some_and(|second| (120..130).contains(second)), "{waiting:?}");
     pool.route(0, CHAT, ok(ANSWER));
     let before = pool.seen(0, CHAT).len();
-    assert!(pool.unanswered(30).await.is_empty() && pool.seen(0, CHAT).len() >= before + 5);
+    assert!(pool.unanswered(60).await.is_empty() && pool.seen(0, CHAT).len() >= before + 5);
 }
 
 /// Responses by the start of the request; the last match counts.

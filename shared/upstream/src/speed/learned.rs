@@ -88,6 +88,8 @@ pub(crate) struct ReplicaEstimate {
     fit: LatencyFit,
     /// `None` until a call has ended.
     last_call: Option<Mono>,
+    /// The end of the first call that took far longer than expected, unless a later one did not.
+    stall_ended: Option<Mono>,
     /// Like [`ASSUMED_RETENTION`]; `None` until the server reports cached tokens, which some never do.
     retention: Option<[f64; 6]>,
     /// The most calls that were seen running at once.
@@ -153,16 +155,32 @@ impl ReplicaEstimate {
                 (error.min(MAX_ERROR_S) - pool.error) / f64::from((pool.calls + 1).min(MEAN_CALLS / 4));
         }
         let decode = rest.filter(|_| output > 1.0).map(|rest| ([0.0, 0.0, output - 1.0, 0.0], rest));
-        for (terms, took) in (!call.lacked_slot).then_some(first).into_iter().chain(decode) {
-            // One stall, as when a model is loaded, must not outweigh all other calls.
-            let limit = 1.0 + 8.0 * dot(terms, self.coefficients(pool, now));
-            pool.fit.add(terms, took.as_secs_f64().min(limit));
-            self.fit.add(terms, took.as_secs_f64().min(limit));
+        let samples = (!call.lacked_slot).then_some(first).into_iter().chain(decode);
+        let coefficients = self.coefficients(pool, now);
+        let limit = |terms| 1.0 + 8.0 * dot(terms, coefficients);
+        let has_stalled = samples.clone().any(|(terms, took)| took.as_secs_f64() > limit(terms));
+        if self.shows_speed(has_stalled, total, now) {
+            for (terms, took) in samples {
+                pool.fit.add(terms, took.as_secs_f64().min(limit(terms)));
+                self.fit.add(terms, took.as_secs_f64().min(limit(terms)));
+            }
         }
         pool.add_call(call.input, [input, uncached, output]);
         pool.fit.solve(ASSUMED, ASSUMED_SAMPLES);
         self.fit.solve(pool.coefficients(), POOL_SAMPLES);
         self.last_call = Some(now);
+    }
+
+    /// Returns whether a call that took `total` is a measure of speed. One stall is not, as when a model is loaded or this
+    /// edge was paused, however many calls it delays. A later call that stalls too is.
+    fn shows_speed(&mut self, has_stalled: bool, total: Duration, now: Mono) -> bool {
+        let follows_stall = self.stall_ended.is_some_and(|ended| now.since(ended) >= total);
+        if has_stalled {
+            self.stall_ended.get_or_insert(now);
+        } else if follows_stall {
+            self.stall_ended = None;
+        }
+        !has_stalled || follows_stall
     }
 
     /// Returns the share of a call's input that was cached: as reported, or else as expected.
@@ -188,4 +206,23 @@ impl ReplicaEstimate {
 
 fn age_class(age: Duration) -> usize {
     (age.as_secs().max(1).ilog2() as usize / 2).min(ASSUMED_RETENTION.len() - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_stall_leaves_the_speed_as_it_was_and_a_second_lowers_it() {
+        let (mut pool, mut replica) = (PoolEstimate::default(), ReplicaEstimate::default());
+        let mut fixed_time_after = |took_ms, ended_s| {
+            let took = Duration::from_millis(took_ms);
+            let call = CallSample { first_token: Some(took), ..CallSample::default() };
+            replica.observe_call(&mut pool, (call, took), None, Mono::ZERO + Duration::from_secs(ended_s));
+            pool.coefficients()[0]
+        };
+        assert!((1..6).all(|second| fixed_time_after(100, second) < 0.11));
+        assert!([6_000, 6_050, 6_100].into_iter().all(|took_ms| fixed_time_after(took_ms, 12) < 0.11));
+        assert!(fixed_time_after(6_000, 18) > 0.2);
+    }
 }

@@ -61,6 +61,18 @@ fn rare_requests_show_a_failure_that_failover_hides_and_it_expires_without_any()
 }
 
 #[test]
+fn five_empty_answers_in_a_row_are_a_problem() {
+    let mut mesh = running_mesh();
+    let message = upstream::TripReason::Empty.as_str().to_owned();
+    let empty =
+        failure(Code::UpstreamError, Some(UpstreamFailure { status: None, message, is_of_key: false }));
+    send(&mut mesh, 4, &both("large"), &empty);
+    assert_eq!(lasting(&mesh), []);
+    send(&mut mesh, 1, &both("large"), &empty);
+    assert!(only(&mesh, Kind::ProviderFailing).effect.contains("without content"));
+}
+
+#[test]
 fn a_few_errors_and_names_that_never_worked_are_no_problem() {
     let mut mesh = running_mesh();
     send(&mut mesh, 30, &both("large"), &OutcomeCounts { answered: 95, failed: 5, ..status(500) });

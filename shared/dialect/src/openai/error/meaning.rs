@@ -132,7 +132,7 @@ mod tests {
             (401, "", "Missing scopes: api.responses.write.", Some(Forbidden)),
             (401, "PermissionDenied", "The principal `p` lacks the required data action", Some(Forbidden)),
             (402, "402", "Prompt tokens limit exceeded: 36163 > 29652.", Some(Forbidden)),
-            (400, "", "You have reached your specified API usage limits.", Some(KeyRejected)),
+            (400, "", "You have reached your specified API usage limits.", Some(QuotaExhausted)),
             (400, "FAILED_PRECONDITION", "User location is not supported", Some(KeyRejected)),
             (400, "FAILED_PRECONDITION", "The File x is not in an ACTIVE state", Some(InvalidRequest)),
             (400, "FAILED_PRECONDITION", "Precondition check failed.", Some(Forbidden)),
@@ -157,7 +157,7 @@ mod tests {
             ("", "API key not valid. Please pass a valid API key.", KeyRejected),
             ("", "API key expired. Please renew the API key.", KeyRejected),
             ("organization_restricted", "", KeyRejected),
-            ("Arrearage", "", KeyRejected),
+            ("Arrearage", "", QuotaExhausted),
             ("", "Operation not allowed", Forbidden),
             ("", "Access to Anthropic models is not allowed from unsupported countries", Forbidden),
             ("", "Your request exceeds the service quota for your account.", RateLimited),
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn words_that_the_request_contains_blame_nobody_else() {
         let quoting = "unknown role: credit balance is too low";
-        assert_eq!(built_in(400, "", quoting, "{}"), Some(KeyRejected));
+        assert_eq!(built_in(400, "", quoting, "{}"), Some(QuotaExhausted));
         for request in [
             r#"{"role":"Credit balance is too LOW"}"#,
             r#"{"role":"\u0063redit\nbalance is too low"}"#,
