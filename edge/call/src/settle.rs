@@ -468,6 +468,10 @@ impl OpenCall {
         permit.settle(overhead.iter().fold(used, |sum, attempt| sum.saturating_add(attempt.tokens)));
         let Some(hold) = permit.hold.take() else { return CallCharge::default() };
         let receipt = hold.settle(receipt, &bill.actual);
+        // Overhead is otherwise followed by the call's own receipt, so it ends no intent.
+        if receipt.kind == ReceiptKind::Overhead {
+            self.end_intent();
+        }
         self.hooks.iter().for_each(|hook| hook.on_settled(&self, &receipt, ended));
         // A continued stream's usage is not one upstream's report, and its interruption is counted already.
         if !self.arrival.is_internal() && self.segments.is_none() {

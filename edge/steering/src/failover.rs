@@ -225,7 +225,7 @@ impl SiteHealth {
             _ if !self.breaker.is_closed() => {}
             Some((Reduction::Suspect, until)) => *until = now + SUSPECT_HOLD,
             Some((Reduction::Ramping, until)) => {
-                *until = (*until).max(now + RAMP.mul_f64(1.0 - SUSPECT_SHARE))
+                *until = (*until).max(now + RAMP.mul_f64(1.0 - SUSPECT_SHARE));
             }
             Some((Reduction::Regaining, _)) | None => {
                 (self.reduction, self.successes) = (Some((Reduction::Suspect, now + SUSPECT_HOLD)), 0);

@@ -196,7 +196,7 @@ codes! {
     UpstreamError = "upstream_error", 502, Upstream, Yes;
     /// The upstream rejected the gateway's credential, or its account may not call.
     ///
-    /// Update the credential. For a cloud identity, the calling node's log has the reason.
+    /// Update the credential, or add credit to the account, as the message says. For a cloud identity, the calling node's log has the reason.
     UpstreamAuth = "upstream_auth", 502, Operator, Yes;
     /// The first-byte or idle [timeout](../guides/fallbacks-and-retries.md) expired, or the upstream reported a
     /// timeout.

@@ -49,6 +49,7 @@ pub use dialect::ApiAdapter;
 pub use exchange::{CallError, CallResult, UpstreamResponse};
 pub use fair_semaphore::{FairPermit, FairSemaphore};
 pub use forward::chunks::LinkChunks;
+pub use forward::errors::NO_CREDIT;
 pub use forward::memory::{BodyBuffer, MemoryBudget, MemoryFullError, TextBuffer};
 pub use forward::progress::{CallProgress, PendingTail};
 pub use forward::queue::{FairQueue, NotReady, WaitResult};

@@ -240,19 +240,15 @@ impl CapacityEstimator {
         })
     }
 
-    /// Adopts another edge's limit, unless this edge has set one that lasts longer.
+    /// Adopts another edge's limit, unless this edge has set one that lasts longer, or no evidence could hold it that long.
     pub(crate) fn adopt(&mut self, theirs: LearnedLimit, now: Mono) {
-        let expires = now + Duration::from_millis(theirs.ttl_ms.into()).min(QUEUE_HOLD + GROWTH);
-        if self.limit.is_some_and(|known| known.is_own && known.expires > expires) {
+        let expires = now + Duration::from_millis(theirs.ttl_ms.into());
+        let is_outlasted = self.limit.is_some_and(|known| known.is_own && known.expires > expires);
+        if is_outlasted || expires > now + QUEUE_HOLD + GROWTH {
             return;
         }
         let has_queue = theirs.source != LimitSource::Refusals;
-        self.limit = (theirs.calls != UNLIMITED).then(|| DatedLimit {
-            calls: theirs.calls.max(1),
-            expires,
-            has_queue,
-            is_own: false,
-        });
+        self.limit = Some(DatedLimit { calls: theirs.calls.max(1), expires, has_queue, is_own: false });
         if let LimitSource::Queue { paces } = theirs.source {
             self.rounds = RoundController::new(paces.map(|pace| f64::from(pace) / 1e6), now);
         }

@@ -43,7 +43,7 @@ impl RatePauses {
                 Some(_) if base::mutant!(PaceIgnored) => {}
                 Some(wait) => breaker.open_until(TripReason::RateLimited, now + wait, now),
                 None if breaker.is_current(response.began) => {
-                    breaker.open(TripReason::RateLimited, now, random)
+                    breaker.open(TripReason::RateLimited, now, random);
                 }
                 None => {}
             }

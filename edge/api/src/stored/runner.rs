@@ -458,9 +458,7 @@ impl BatchRunner<'_> {
             return *self.unreachable_tries.entry(at).and_modify(|times| *times += 1).or_insert(1)
                 < MAX_UNREACHABLE_TRIES;
         }
-        // A key that rests may return, as when its account gets credit again.
-        matches!(code.status(), 402 | 429 | 503)
-            || (code == Code::UpstreamAuth && rejection.retry_delay().is_some())
+        matches!(code.status(), 402 | 429 | 503) || rejection.message().contains(egress::NO_CREDIT)
     }
 
     /// Pauses as long as an upstream asks. Backs off only if no other call of the batch is open, since those may have caused

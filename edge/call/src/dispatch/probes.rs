@@ -89,10 +89,16 @@ impl Dispatcher {
     ) -> Option<Box<Probe>> {
         let DoubtedTarget { candidate, path } = &target;
         let asked = self.host.now();
-        let due = probe::is_possible(candidate, call.operation()).then(|| match path {
+        let is_possible = probe::is_possible(candidate, call.operation());
+        let due = match path {
             Some(path) => self.regions.silences.take_probe(candidate, path),
-            None => self.router.standings.take_probe(candidate).then_some(asked),
-        })??;
+            None => (is_possible && self.router.standings.take_probe(candidate)).then_some(asked),
+        }?;
+        if let Some(path) = path.as_ref().filter(|_| !is_possible) {
+            // A verdict that no probe can test any more ends.
+            self.regions.silences.end_probe(candidate, path, WaitOutcome::Failed);
+            return None;
+        }
         let settlement = Arc::clone(&open.services);
         let (call, call_target) = probe::text_call(candidate.served_name(), call.operation())?;
         let head = RequestHead {
@@ -123,15 +129,16 @@ impl Dispatcher {
         } = probe;
         self.host.sleep_until(due).await;
         let silences = &self.regions.silences;
+        // The wait for credit is not the target's.
+        let permit = settlement.admission.admit_internal(&request, &call, &route).await;
         if path.as_ref().is_some_and(|path| !silences.begin_probe(&candidate, path, asked)) {
             return;
         }
         let began = self.host.now();
         let sending = async {
+            let permit = permit.map_err(|_refused| Code::BudgetExceeded)?;
             let planned =
                 route.next_at(path.as_ref(), &self.view.load(), &self.regions).ok_or(Code::NoTarget)?;
-            let permit = settlement.admission.admit_internal(&request, &call, &route).await;
-            let permit = permit.map_err(|_refused| Code::BudgetExceeded)?;
             let (state, _headers) = settlement.open(request, &call, permit, Vec::new());
             self.send_once(Some(planned), &call, &mut route, state).await
         };

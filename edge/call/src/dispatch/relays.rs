@@ -146,7 +146,7 @@ fn relay_failure<'a>(
     let UpstreamPath::Central(relay) = &attempt.path else { return None };
     let ttl = match failed.failure.code {
         // A provider refuses the addresses of some countries and networks. An account without credit is so everywhere.
-        Code::UpstreamAuth if failed.notes.iter().all(|note| !note.is_account_limit) => Some(UNREACHABLE_TTL),
+        Code::UpstreamAuth if failed.failure.message != egress::NO_CREDIT => Some(UNREACHABLE_TTL),
         Code::Forbidden if matches!(failed.failure.upstream_status, Some(403)) => None,
         _any if failed.tail.reached_upstream => return None,
         Code::UpstreamUnreachable => Some(UNREACHABLE_TTL),

@@ -137,11 +137,11 @@ impl ModelStandings {
         self.update(&candidate, |standing| {
             let rule = match failed.map(|failed| &failed.failure) {
                 Some(failure) if is_refusal(failure) => {
-                    Some(REFUSALS).filter(|_| candidate.client_provider.is_none())
+                    candidate.client_provider.is_none().then_some(REFUSALS)
                 }
                 Some(failure) if failure.code.elsewhere() == Elsewhere::Yes => {
                     standing.failed_until = now + FAILED_FOR;
-                    Some(RELAYED_ERRORS).filter(|_| is_relayed && failed.is_some_and(is_server_failure))
+                    (is_relayed && failed.is_some_and(is_server_failure)).then_some(RELAYED_ERRORS)
                 }
                 Some(_of_the_request) => None,
                 None => {

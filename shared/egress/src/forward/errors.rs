@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use base::{Blame, Code};
 use upstream::{FailureVerdict, HealthSignal, UpstreamFault};
 
-pub(crate) const NO_CREDIT: &str = "the gateway's account at the model's provider has no credit or quota left; ask your administrator to add credit there";
+/// The message that tells an account without credit from other failures with `upstream_auth`.
+pub const NO_CREDIT: &str = "the gateway's account at the model's provider has no credit or quota left; ask your administrator to add credit there";
 
 /// The message for a failure without an HTTP status.
 pub(crate) const fn fault_message(fault: UpstreamFault) -> &'static str {

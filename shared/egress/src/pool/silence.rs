@@ -66,7 +66,7 @@ impl<'a> ContentWait<'a> {
     }
 
     /// Waits until the call should leave the replica. Only one that has a `place` in the server's queue can be recalled.
-    pub(crate) async fn interruption(&self, place: Option<&QueuePlace>, body: &Payload) -> Interruption {
+    pub(crate) async fn interruption(&self, mut place: Option<&QueuePlace>, body: &Payload) -> Interruption {
         if self.ticket.is_none() {
             return pending().await;
         }
@@ -75,9 +75,11 @@ impl<'a> ContentWait<'a> {
             if !self.instance.is_in_service() {
                 return Interruption::Hung;
             }
-            let place = place.filter(|_| !body.is_consumed());
-            if place.is_some_and(|place| self.instance.balancer().lock().recall(place, self.host.now())) {
-                return Interruption::Recalled;
+            let queued = place.filter(|_| !body.is_consumed());
+            match queued.and_then(|place| self.instance.balancer().lock().recall(place, self.host.now())) {
+                Some(true) => return Interruption::Recalled,
+                Some(false) => place = None,
+                None => {}
             }
         }
     }

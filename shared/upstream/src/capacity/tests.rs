@@ -261,6 +261,8 @@ fn edges_adopt_the_newest_limit_until_it_expires() {
     });
     assert_eq!((older.slots(at(6)), newer.slots(at(6))), (Some(4), Some(8)));
     newer.adopt(LearnedLimit { ttl_ms: 1_000, ..older.announcement(at(6)).unwrap() }, at(6));
+    // Release 0.4 announces the end of its limit for ten minutes.
+    newer.adopt(LearnedLimit { calls: UNLIMITED, ttl_ms: 600_000, source: LimitSource::Refusals }, at(6));
     older.adopt(newer.announcement(at(6)).unwrap(), at(6));
     assert_eq!((older.limit(at(10)), newer.limit(at(10))), (Some(10), Some(10)));
     assert_eq!((older.announcement(at(7)), older.limit(at(11)), older.limit(at(12))), (None, Some(20), None));

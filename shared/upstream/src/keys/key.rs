@@ -323,7 +323,7 @@ impl KeyHealth {
         match (rejection, wait) {
             _started_earlier if !self.credential.is_current(*began) => {}
             (Some(reason), Some(wait)) => {
-                self.credential.open_until(reason, now + wait.min(MAX_RETRY_AFTER), now)
+                self.credential.open_until(reason, now + wait.min(MAX_RETRY_AFTER), now);
             }
             (Some(reason), None) => self.credential.open(reason, now, random),
             (None, _) => self.credential = CircuitBreaker::default(),

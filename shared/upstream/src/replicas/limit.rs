@@ -55,18 +55,19 @@ impl ReplicaBalancer {
     }
 
     /// Decides whether a call without a response leaves the server's queue for the gateway's, which is fair. It does if it
-    /// cannot have started, its flow is above its share, and others use the replica too.
-    pub fn recall(&mut self, QueuePlace { replica, flow, number }: &QueuePlace, now: Mono) -> bool {
-        let Some(member) = self.members.get_mut(*replica) else { return false };
-        let is_recalled = member.capacity.queue_limit(now).is_some_and(|limit| {
-            number - member.ended >= limit.into() && member.shares.excess(flow, limit) > 0
-        }) && (member.shares.has_several()
-            || self.tenant_failures.serves_others(&flow.tenant, now));
+    /// cannot have started, and its flow is above its share. There is no decision while no others use the replica.
+    ///
+    /// A decision is final, because a call that stays advances unseen when others are recalled.
+    pub fn recall(&mut self, QueuePlace { replica, flow, number }: &QueuePlace, now: Mono) -> Option<bool> {
+        let member = self.members.get_mut(*replica)?;
+        let is_shared = member.shares.has_several() || self.tenant_failures.serves_others(&flow.tenant, now);
+        let limit = member.capacity.queue_limit(now).filter(|_| is_shared)?;
+        let is_recalled = number - member.ended >= limit.into() && member.shares.excess(flow, limit) > 0;
         if is_recalled {
             // The calls ahead of it do not advance when it ends.
             member.ended -= i64::from(1 + member.remote_load.0 / member.calls.max(1));
         }
-        is_recalled
+        Some(is_recalled)
     }
 
     /// Returns whether a replica that is at its limit should get a probe, to find out whether it has more room.

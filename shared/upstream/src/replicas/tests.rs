@@ -301,7 +301,7 @@ fn a_flood_leaves_others_their_share_and_its_backlog_is_recalled_for_them() {
         all.report_load(0, ServerLoad { calls: Some(60), waiting: Some(52), ..ServerLoad::default() }, at);
     }
     assert_eq!((all.learned_limit(0, now), all.has_backlog(0, now)), (Some(10), true));
-    assert!(!all.recall(&flood[59].1, now), "nobody else would gain");
+    assert_eq!(all.recall(&flood[59].1, now), None, "nobody else would gain");
     assert!(
         !all.is_below_share(0, &bulk, now) && !all.is_below_share(0, &flow("small", Priority::Batch), now)
     );
@@ -309,13 +309,13 @@ fn a_flood_leaves_others_their_share_and_its_backlog_is_recalled_for_them() {
     while all.is_below_share(0, &small, now) {
         own.push(send(&mut all, &small));
     }
-    assert!(own.len() == 5 && own.iter().all(|(_ticket, place)| !all.recall(place, now)));
+    assert!(own.len() == 5 && own.iter().all(|(_ticket, place)| all.recall(place, now) == Some(false)));
     let kept = flood.into_iter().rev().filter_map(|(ticket, place)| match all.recall(&place, now) {
-        true => {
+        Some(true) => {
             all.end(ticket, now);
             None
         }
-        false => Some(ticket.calls_ahead),
+        Some(false) | None => Some(ticket.calls_ahead),
     });
     assert_eq!(kept.collect::<Vec<_>>(), [9, 8, 7, 6, 5, 4, 3, 2, 1, 0]);
 }

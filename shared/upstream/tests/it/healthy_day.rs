@@ -215,7 +215,8 @@ impl Server<'_> {
                     .open
                     .values()
                     .filter(|open| open.call.edge == index && (open.ends.is_some() || !open.call.is_stream));
-                self.recalled += own.filter(|open| edge.clone().recall(&open.place, now)).count();
+                self.recalled +=
+                    own.filter(|open| edge.clone().recall(&open.place, now) == Some(true)).count();
             }
             if edge.is_queue_probe_due(0, now) {
                 let ticket = edge.acquire_at(0, Tokens(1), now).unwrap();
