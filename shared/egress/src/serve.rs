@@ -152,7 +152,6 @@ impl Egress {
                     wait.end(WaitOutcome::Failed);
                     history.withdraw(&instance, None);
                     now = shared.host.now();
-                    queued_at = now;
                     continue;
                 }
             };

@@ -188,6 +188,14 @@ impl CapacityEstimator {
             // The calls have become longer, so earlier times are no measure for them.
             self.onsets = Default::default();
         }
+        if is_answered
+            && let Some(limit) = self.queue_limit(now)
+            && let Some(needed) =
+                self.probes.measure_running(sent).map(|running| with_headroom(running.into(), 0.0))
+            && needed < limit - limit / 4
+        {
+            self.set_queue_limit(needed.max(limit / 3), now);
+        }
         if self.probes.end(sent, is_answered, now) {
             self.set_queue_limit(UNLIMITED, now);
         }
@@ -259,6 +267,7 @@ impl CapacityEstimator {
     }
 
     fn add_timing(&mut self, sample: TimingSample, now: Mono) {
+        self.probes.on_success();
         self.call_s += (sample.total - self.call_s) / if self.call_s > 0.0 { 16.0 } else { 1.0 };
         if let Some(onset) = self.onsets.get_mut(usize::from(sample.is_stream)) {
             onset.add(sample);
@@ -273,7 +282,13 @@ impl CapacityEstimator {
         {
             return;
         }
+        // Probes measure what rounds could only guess.
+        let is_measured =
+            self.probes.running.is_some_and(|running| running > 0) && self.call_s >= MIN_PROBED_CALL_S;
         if let Some(DatedLimit { calls: limit, .. }) = limit {
+            if is_measured {
+                return;
+            }
             for (pace, onset) in self.rounds.unloaded_paces.iter_mut().zip(&self.onsets) {
                 if *pace <= 0.0 {
                     *pace = onset.pace_below(limit).unwrap_or(0.0);
@@ -285,6 +300,7 @@ impl CapacityEstimator {
         } else if let Some(onset) = self.onsets.get(usize::from(is_stream)).and_then(OnsetDetector::detect)
             && (self.call_s < MIN_PROBED_CALL_S || self.probes.confirm_queue(now))
         {
+            self.probes.running = None;
             self.rounds = RoundController::after_onset(&onset, is_stream, now);
             self.set_queue_limit(onset.limit, now);
         }

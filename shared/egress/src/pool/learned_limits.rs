@@ -52,11 +52,13 @@ impl SlotRequest<'_> {
         CallFlow { priority: self.call.priority, tenant: self.call.tenant.clone(), weight: self.call.weight }
     }
 
-    /// Whether the call may exceed the learned limit. One that a server has refused waits for its turn instead.
+    /// Whether the call may exceed the learned limit. One that a server has refused waits for its turn instead, and so does
+    /// a queued one, unless a backlog at the server keeps turns from coming.
     fn is_below_share(self, member: &UpstreamInstance, replicas: &ReplicaBalancer, now: Mono) -> bool {
         self.tried.refusals == 0
             && replicas.learned_limit(member.index(), now).is_some()
             && member.spec.learns_limit()
+            && (!self.is_queued || replicas.has_backlog(member.index(), now))
             && replicas.is_below_share(member.index(), &self.flow(), now)
     }
 }

@@ -29,6 +29,7 @@ pub(crate) struct SlotRequest<'a> {
     pub(super) learned_limit: Option<u32>,
     /// Set if that limit is known to be reached, or the server has just refused calls.
     pub(super) full: Option<Availability>,
+    pub(super) is_queued: bool,
 }
 
 /// The instances and keys with which a call has already failed.
@@ -52,7 +53,7 @@ pub(crate) struct QueuedSlotRequest {
 
 impl<'a> SlotRequest<'a> {
     pub(crate) const fn new(call: &'a CallHead, tried: &'a TriedTargets) -> Self {
-        Self { call, tried, learned_limit: None, full: None }
+        Self { call, tried, learned_limit: None, full: None, is_queued: false }
     }
 
     pub(crate) fn may_use(self, instance: &Arc<UpstreamInstance>) -> bool {
@@ -122,7 +123,7 @@ impl TriedTargets {
 
 impl QueuedSlotRequest {
     fn as_request(&self) -> SlotRequest<'_> {
-        SlotRequest::new(&self.call, &self.tried)
+        SlotRequest { is_queued: true, ..SlotRequest::new(&self.call, &self.tried) }
     }
 }
 

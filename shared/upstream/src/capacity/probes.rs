@@ -34,6 +34,9 @@ pub(super) struct QueueProbes {
     fastest: Option<Duration>,
     /// The probes that found a free slot since one had to wait.
     free: u32,
+    /// The running calls that the last probe measured, if the limit comes from a burst. A burst gives only an upper bound, and
+    /// no times of calls that did not wait.
+    pub(super) running: Option<u32>,
     /// When calls' times first suggested a queue.
     suspected: Option<Mono>,
 }
@@ -44,6 +47,8 @@ struct WaitingProbe {
     calls_ahead: u32,
     /// Whether a call has ended since.
     follows_an_end: bool,
+    /// The calls that have succeeded since.
+    successes: u32,
 }
 
 impl QueueProbes {
@@ -80,7 +85,7 @@ impl QueueProbes {
     }
 
     pub(super) fn begin(&mut self, calls_ahead: u32, now: Mono) {
-        self.waiting.push(WaitingProbe { sent: now, calls_ahead, follows_an_end: false });
+        self.waiting.push(WaitingProbe { sent: now, calls_ahead, follows_an_end: false, successes: 0 });
         self.next_at_limit = Mono::FAR;
     }
 
@@ -109,6 +114,18 @@ impl QueueProbes {
         self.waiting.iter_mut().for_each(|probe| probe.follows_an_end = true);
     }
 
+    pub(super) fn on_success(&mut self) {
+        self.waiting.iter_mut().for_each(|probe| probe.successes = probe.successes.saturating_add(1));
+    }
+
+    /// The calls that the server runs at once, if the probe that was `sent` then is answered now: it has waited for the others.
+    /// It is the higher of two measurements, because one may have met a cluster's busiest worker.
+    pub(super) fn measure_running(&mut self, sent: Mono) -> Option<u32> {
+        let probe = self.waiting.iter().find(|probe| probe.sent == sent)?;
+        let running = probe.calls_ahead.saturating_sub(probe.successes).saturating_add(1);
+        Some(std::mem::replace(self.running.as_mut()?, running).max(running))
+    }
+
     /// Whether a probe has been waiting for a while.
     pub(super) fn is_waiting(&self, now: Mono) -> bool {
         self.waiting.first().is_some_and(|probe| now >= probe.sent + MIN_WAIT)
@@ -120,7 +137,7 @@ impl QueueProbes {
         let longest = MIN_BURST_WAIT.max(self.fastest.map_or(usual, |fastest| fastest.min(usual)) * 2);
         let running = (now >= second.sent + longest).then_some(first.calls_ahead)?;
         // The next burst is probed again.
-        self.next_load = (0, now);
+        (self.next_load, self.running) = ((0, now), Some(0));
         Some(running)
     }
 }

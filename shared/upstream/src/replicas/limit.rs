@@ -54,18 +54,15 @@ impl ReplicaBalancer {
         })
     }
 
-    /// Decides whether a call without a response leaves the server's queue for the gateway's, which is fair. It does if its
-    /// flow is above its share. There is no decision while it may have started, or no others use the replica.
+    /// Decides whether a call without a response leaves the server's queue for the gateway's, which is fair. It does if it
+    /// cannot have started, and its flow is above its share. There is no decision while no others use the replica.
     ///
-    /// A decision is final, because a call that stays advances unseen when those ahead of it are recalled.
+    /// A decision is final: after the edges' recalls, the place of a call that stays is unknown.
     pub fn recall(&mut self, QueuePlace { replica, flow, number }: &QueuePlace, now: Mono) -> Option<bool> {
         let member = self.members.get_mut(*replica)?;
         let is_shared = member.shares.has_several() || self.tenant_failures.serves_others(&flow.tenant, now);
-        let limit = member
-            .capacity
-            .queue_limit(now)
-            .filter(|limit| is_shared && number - member.ended >= (*limit).into())?;
-        let is_recalled = member.shares.excess(flow, limit) > 0;
+        let limit = member.capacity.queue_limit(now).filter(|_| is_shared)?;
+        let is_recalled = number - member.ended >= limit.into() && member.shares.excess(flow, limit) > 0;
         if is_recalled {
             // The calls ahead of it do not advance when it ends.
             member.ended -= i64::from(1 + member.remote_load.0 / member.calls.max(1));

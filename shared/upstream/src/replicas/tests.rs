@@ -37,7 +37,7 @@ fn a_replica_that_is_always_full_shows_its_speed_and_the_slots_of_a_new_one() {
 fn a_count_just_above_the_learned_limit_is_reported_as_the_limit() {
     let mut replicas = replicas(1);
     let source = wire::regions::LimitSource::Queue { paces: [0; 2] };
-    replicas.adopt_limit(0, wire::regions::LearnedLimit { calls: 8, ttl_ms: 60_000, source }, NOW);
+    replicas.adopt_limit(0, wire::regions::LearnedLimit { calls: 8, ttl_ms: 6_000, source }, NOW);
     let loads = [3, 7, 9, 10].map(|remote| {
         replicas.set_remote_load(0, (remote, Duration::ZERO), NOW);
         let mut ticket = replicas.acquire_at(0, Tokens(10), NOW).unwrap();
