@@ -119,7 +119,7 @@ impl CapacityEstimator {
             // The last round's queue stands while the limit is reached. Another edge takes over only from a silent one.
             Some(limit) => {
                 let margin = QUEUE_HOLD / if limit.is_own { 2 } else { 4 };
-                if calls >= limit.calls - limit.calls / 4 && limit.lapsed(now + margin) > Duration::ZERO {
+                if limit.is_reached(calls) && limit.lapsed(now + margin) > Duration::ZERO {
                     self.limit = Some(DatedLimit::of_queue(limit.calls, now));
                 }
             }
@@ -172,7 +172,7 @@ impl CapacityEstimator {
     /// Whether a probe should look for room at a server that has `calls`.
     pub(crate) fn is_probe_due(&self, calls: u32, now: Mono) -> bool {
         let is_due = match self.in_force(now).filter(|limit| limit.has_queue) {
-            Some(limit) => limit.is_own && calls >= limit.calls && self.probes.is_due_at_limit(now),
+            Some(limit) => limit.is_own && limit.is_reached(calls) && self.probes.is_due_at_limit(now),
             None => self.probes.is_due_to_refute(now),
         };
         is_due && self.uses_timing(now) && self.call_s >= MIN_PROBED_CALL_S
@@ -323,6 +323,11 @@ impl CapacityEstimator {
 impl DatedLimit {
     fn of_queue(calls: u32, now: Mono) -> Self {
         Self { calls: calls.max(1), expires: now + QUEUE_HOLD + GROWTH, has_queue: true, is_own: true }
+    }
+
+    /// Whether a replica with `calls` is at the limit, given that other edges' counts lag.
+    const fn is_reached(self, calls: u32) -> bool {
+        calls >= self.calls - self.calls / 4
     }
 
     /// The time since its evidence ran out.

@@ -49,6 +49,8 @@ struct WaitingProbe {
     follows_an_end: bool,
     /// The calls that have succeeded since.
     successes: u32,
+    /// The fewest running calls that it can show. Within a burst, `calls_ahead` lacks those of other edges.
+    least_running: u32,
 }
 
 impl QueueProbes {
@@ -57,7 +59,7 @@ impl QueueProbes {
         let (load, until) = self.next_load;
         let is_due = calls >= if now < until { load } else { FIRST_LOAD };
         if is_due {
-            self.next_load = (calls.saturating_mul(2), now + LOAD_TTL);
+            (self.next_load, self.running) = ((calls.saturating_mul(2), now + LOAD_TTL), None);
         }
         is_due
     }
@@ -85,7 +87,14 @@ impl QueueProbes {
     }
 
     pub(super) fn begin(&mut self, calls_ahead: u32, now: Mono) {
-        self.waiting.push(WaitingProbe { sent: now, calls_ahead, follows_an_end: false, successes: 0 });
+        let least_running = if self.running.is_some() { 1 } else { FIRST_LOAD / 2 };
+        self.waiting.push(WaitingProbe {
+            sent: now,
+            calls_ahead,
+            follows_an_end: false,
+            successes: 0,
+            least_running,
+        });
         self.next_at_limit = Mono::FAR;
     }
 
@@ -122,7 +131,8 @@ impl QueueProbes {
     /// It is the higher of two measurements, because one may have met a cluster's busiest worker.
     pub(super) fn measure_running(&mut self, sent: Mono) -> Option<u32> {
         let probe = self.waiting.iter().find(|probe| probe.sent == sent)?;
-        let running = probe.calls_ahead.saturating_sub(probe.successes).saturating_add(1);
+        let running =
+            probe.calls_ahead.saturating_sub(probe.successes).saturating_add(1).max(probe.least_running);
         Some(std::mem::replace(self.running.as_mut()?, running).max(running))
     }
 
