@@ -86,7 +86,7 @@ fn a_second_of_refusals_leaves_no_limit_behind() {
     let at = |ms| Mono::ZERO + Duration::from_millis(ms);
     let mut capacity = CapacityEstimator::default();
     (0..5).for_each(|step| {
-        _ = capacity.on_refusal(Refusal { ahead: 10, others: 10, ..Refusal::default() }, at(step * 200))
+        _ = capacity.on_refusal(Refusal { ahead: 10, others: 10, ..Refusal::default() }, at(step * 200));
     });
     assert_eq!(
         [800, 1_800, 2_800, 3_800].map(|ms| capacity.limit(at(ms))),
