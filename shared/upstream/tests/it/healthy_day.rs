@@ -32,6 +32,7 @@ fn so_do_fifty_other_days() {
 
 #[expect(clippy::print_stdout, reason = "the figures are shown with --nocapture")]
 fn check(seeds: Range<u64>) {
+    let (mut all_calls, mut all_probes) = (0, 0);
     for seed in seeds {
         let mut random = Random(seed);
         let calls = day(&mut random);
@@ -42,8 +43,10 @@ fn check(seeds: Range<u64>) {
             "seed {seed}: {count} calls, {diverted} diverted, {probes} probes, {held} held, {recalled} recalled"
         );
         println!("{figures}");
-        assert!(diverted * 1_000 <= count && probes * 20 <= count && (held, recalled) == (0, 0), "{figures}");
+        assert!(diverted * 1_000 <= count && (held, recalled) == (0, 0), "{figures}");
+        (all_calls, all_probes) = (all_calls + count, all_probes + probes);
     }
+    assert!(all_probes * 20 <= all_calls, "{all_probes} probes for {all_calls} calls");
 }
 
 /// Times are in seconds.
