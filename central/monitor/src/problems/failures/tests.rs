@@ -66,9 +66,9 @@ fn five_empty_answers_in_a_row_are_a_problem() {
     let message = upstream::TripReason::Empty.as_str().to_owned();
     let empty =
         failure(Code::UpstreamError, Some(UpstreamFailure { status: None, message, is_of_key: false }));
-    send(&mut mesh, 4, &both("large"), &empty);
+    send(&mut mesh, 4, &both("large")[..1], &empty);
     assert_eq!(lasting(&mesh), []);
-    send(&mut mesh, 1, &both("large"), &empty);
+    send(&mut mesh, 1, &both("large")[..1], &empty);
     assert!(only(&mesh, Kind::ProviderFailing).effect.contains("without content"));
 }
 
