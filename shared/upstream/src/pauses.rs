@@ -21,7 +21,7 @@ pub(crate) struct RatePauses(Vec<(u32, CircuitBreaker)>);
 pub(crate) struct RateLimitResponse {
     pub(crate) input: Tokens,
     pub(crate) began: Mono,
-    /// Its `Retry-After`.
+    /// The response's `Retry-After`.
     pub(crate) wait: Option<Duration>,
 }
 

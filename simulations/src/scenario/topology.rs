@@ -204,7 +204,7 @@ pub struct ServerSpec {
     /// What it does.
     #[serde(default)]
     pub does: ServerBehaviour,
-    /// What it does instead during a fault `alter`.
+    /// The server's behaviour during an `alter` fault.
     #[serde(default)]
     pub altered: ServerBehaviour,
 }
@@ -235,7 +235,7 @@ pub struct ServerBehaviour {
     pub limits_input: Option<u64>,
     /// It answers 403 to these machines.
     pub forbids_machines: Vec<String>,
-    /// Its whole answers end normally, without any text.
+    /// The server's non-streaming responses finish normally, without any text.
     pub says_nothing: bool,
     /// Tokens of an answer, unless the caller's cap is lower.
     pub tokens: CountRange,

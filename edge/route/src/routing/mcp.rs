@@ -91,7 +91,8 @@ impl CallRoute {
         probe: &ParsedCall,
     ) -> Option<Self> {
         let payers = self.payers.iter().filter(|payer| payer.is_of_provider() && payer.pays_for(model.index));
-        let (server, residency) = (self.bounds.destination(model)?, &self.steering_context.residency);
+        let server = self.bounds.destination(model)?;
+        let residency = &self.steering_context.residency;
         let mut route =
             Self::to_server(node, server, probe.operation(), residency, payers.cloned().collect());
         route.recompute_bounds(probe, None);

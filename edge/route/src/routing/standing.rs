@@ -79,8 +79,10 @@ impl ModelStandings {
     ) -> (Vec<usize>, Vec<DoubtedTarget>) {
         let now = self.host.now();
         let models = self.models.lock();
-        let (mut demoted, mut doubted) = (Vec::new(), Vec::new());
-        let (mut has_cause, mut has_healthy) = (false, false);
+        let mut demoted = Vec::new();
+        let mut doubted = Vec::new();
+        let mut has_cause = false;
+        let mut has_healthy = false;
         // The typical time of a slow model, until a faster one follows it.
         let mut to_beat = None::<Duration>;
         for candidate in candidates {

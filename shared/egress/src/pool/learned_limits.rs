@@ -88,7 +88,8 @@ impl EgressState {
     /// Sends a probe behind the calls at a replica.
     #[cold]
     pub(crate) fn probe_queue(self: &Arc<Self>, member: &Arc<UpstreamInstance>) {
-        let (shared, member) = (Arc::clone(self), Arc::clone(member));
+        let shared = Arc::clone(self);
+        let member = Arc::clone(member);
         if member.has_probe() {
             drop(
                 self.host.spawn("egress-queue-probe", async move { shared.send_queue_probe(&member).await }),

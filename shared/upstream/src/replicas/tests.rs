@@ -287,7 +287,8 @@ fn replicas(count: usize) -> ReplicaBalancer {
 #[test]
 fn a_flood_leaves_others_their_share_and_its_backlog_is_recalled_for_them() {
     let flow = |tenant: &str, priority| CallFlow { priority, tenant: tenant.parse().unwrap(), weight: 1 };
-    let (bulk, small) = (flow("bulk", Priority::Interactive), flow("small", Priority::Interactive));
+    let bulk = flow("bulk", Priority::Interactive);
+    let small = flow("small", Priority::Interactive);
     let mut all = ReplicaBalancer::new(None, Duration::ZERO);
     all.push(BreakerOptions::default(), NOW);
     let send = |all: &mut ReplicaBalancer, flow: &CallFlow| {

@@ -214,7 +214,8 @@ mod tests {
 
     #[test]
     fn one_stall_leaves_the_speed_as_it_was_and_a_second_lowers_it() {
-        let (mut pool, mut replica) = (PoolEstimate::default(), ReplicaEstimate::default());
+        let mut pool = PoolEstimate::default();
+        let mut replica = ReplicaEstimate::default();
         let mut fixed_time_after = |took_ms, ended_s| {
             let took = Duration::from_millis(took_ms);
             let call = CallSample { first_token: Some(took), ..CallSample::default() };

@@ -32,7 +32,8 @@ fn so_do_fifty_other_days() {
 
 #[expect(clippy::print_stdout, reason = "the figures are shown with --nocapture")]
 fn check(seeds: Range<u64>) {
-    let (mut all_calls, mut all_probes) = (0, 0);
+    let mut all_calls = 0;
+    let mut all_probes = 0;
     for seed in seeds {
         let mut random = Random(seed);
         let calls = day(&mut random);
@@ -77,8 +78,10 @@ fn day(random: &mut Random) -> Vec<Call> {
             let mut pick = |choices: &[u32]| choices[index(random, choices.len())];
             let (input, thought, output) =
                 (pick(&[50, 50, 4_000, 120_000]), pick(&[0, 0, 0, 3_500]), pick(&[20, 500]));
-            let (count, gap_ms) = (pick(&[5, 20, 60, 200]), pick(&[10, 300, 1_000, 3_000, 20_000]));
-            let (is_stream, is_balanced) = (pick(&[0, 1]) == 1, pick(&[0, 1]) == 1);
+            let count = pick(&[5, 20, 60, 200]);
+            let gap_ms = pick(&[10, 300, 1_000, 3_000, 20_000]);
+            let is_stream = pick(&[0, 1]) == 1;
+            let is_balanced = pick(&[0, 1]) == 1;
             let home = index(random, EDGES);
             for _call in 0..count {
                 at += f64::from(gap_ms) / 1e3 * random.log_normal(0.5);
@@ -107,7 +110,8 @@ fn day(random: &mut Random) -> Vec<Call> {
 fn at_provider(calls: &[Call], random: &mut Random) -> (usize, usize) {
     let mut edges: Vec<_> =
         (0..EDGES).map(|_| (Upstream::default(), LatencyDetector::default(), BTreeMap::new())).collect();
-    let (mut diverted, mut probes) = (0, 0);
+    let mut diverted = 0;
+    let mut probes = 0;
     for call in calls {
         let (upstream, latency, timed) = &mut edges[call.edge];
         let mut delay = || if random.next().is_multiple_of(10) { 4.0 } else { 0.0 };

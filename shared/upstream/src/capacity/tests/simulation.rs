@@ -172,7 +172,8 @@ impl Run {
     /// Runs the workers until their next event, or at most `until`.
     fn work(&mut self, until: f64) {
         let Setup { batch_cost, seconds, .. } = self.setup;
-        let (slots, slowdown) = (self.slots(), self.slowdown());
+        let slots = self.slots();
+        let slowdown = self.slowdown();
         let speed = |worker: &Worker| 1.0 / slowdown / (1.0 + batch_cost * worker.running.len() as f64);
         let mut next = (until.max(self.time), None);
         for (index, worker) in self.workers.iter_mut().enumerate() {
